@@ -16,14 +16,14 @@ import (
 
 func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "while consumers go on", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "while consumers go on", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		load := startLoad(t, db, db.New(t, consumer), db.NewUnmigrated(t, consumer))
 		db.New(t, partitioned)
 
 		until := load.count() + 20
 		require.Eventually(t, "events are handled", func() bool { return load.count() >= until })
 		load.stopAndCheck(t)
-	})
+	}))
 
 	forOneDriver(t, "and forgets no event", func(t *testing.T, db *testdb.DB) {
 		flat := db.New(t, consumer)
@@ -187,7 +187,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		})
 	}
 
-	forEachDriver(t, "waits for its lock in moments that block nobody for long", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "waits for its lock in moments that block nobody for long", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, consumer)
 
 		tx, err := db.BeginTx(context.Background(), nil)
@@ -212,7 +212,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		require.OK(t, ignoreDone(tx.Rollback()))
 		require.OK(t, require.Await(t, "the migration", migrated))
 		db.RequireOnce(t, "e1", "e2", "e3")
-	})
+	}))
 }
 
 func ignoreDone(err error) error {

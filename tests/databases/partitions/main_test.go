@@ -46,21 +46,15 @@ func forOneDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testd
 		slices.Reverse(drivers)
 	}
 
-	forDrivers(t, running.Some(drivers...), sentence, fn)
+	testdb.ForEach(t, running.Some(drivers...), sentence, withSmallPool(fn))
 }
 
-// forEachDriver runs fn with both drivers. It is for tests of errors and arguments, which each driver passes in its own way.
-func forEachDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	forDrivers(t, []testdb.Engine{testdb.PQ, testdb.PGX}, sentence, fn)
-}
-
-func forDrivers(t *testing.T, drivers []testdb.Engine, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEach(t, drivers, sentence, func(t *testing.T, db *testdb.DB) {
+// withSmallPool limits the test's connections, because many tests share the server.
+func withSmallPool(test func(t *testing.T, db *testdb.DB)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(8)
-		fn(t, db)
-	})
+		test(t, db)
+	}
 }
 
 // partitioned is an option of daily partitions, and consumer one that needs no router.

@@ -39,7 +39,7 @@ func TestMigrate(t *testing.T) {
 		require.Equal(t, "number of partitions", stats.Partitions, len(want))
 		require.Equal(t, "end of the oldest", stats.OldestPartition, today())
 	})
-	forEachDriver(t, "finds them where a role has backslashes escape", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "finds them where a role has backslashes escape", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
 		pool, err := sql.Open(db.Engine.Driver, db.DSN+"&options=-c%20standard_conforming_strings%3Doff")
@@ -53,7 +53,7 @@ func TestMigrate(t *testing.T) {
 		stats, err := ib.Stats(context.Background())
 		require.OK(t, err)
 		require.Equal(t, "end of the oldest", stats.OldestPartition, today())
-	})
+	}))
 	forOneDriver(t, "has nothing to do after the SQL of Schema was applied, even twice", func(t *testing.T, db *testdb.DB) {
 		ddl, err := inbox.Schema(inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
 		require.OK(t, err)
@@ -127,7 +127,7 @@ func TestPartitions(t *testing.T) {
 		deliverAll(t, ib, db, event)
 		db.RequireOnce(t, event)
 	})
-	forEachDriver(t, "leave their events to the default one if the process is stopped while it makes them", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "leave their events to the default one if the process is stopped while it makes them", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
 		s := storeOf(t, db.DB, db)
@@ -149,8 +149,8 @@ func TestPartitions(t *testing.T) {
 		event := eventAt(tomorrow)
 		deliverAll(t, db.NewUnmigrated(t, consumer), db, event)
 		db.RequireOnce(t, event)
-	})
-	forEachDriver(t, "are made with an error that says what to do if the database is lost meanwhile", func(t *testing.T, db *testdb.DB) {
+	}))
+	testdb.ForEach(t, testdb.Postgres, "are made with an error that says what to do if the database is lost meanwhile", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
 		s := storeOf(t, db.DB, db)
@@ -171,7 +171,7 @@ func TestPartitions(t *testing.T) {
 		event := eventAt(tomorrow)
 		deliverAll(t, db.NewUnmigrated(t, consumer), db, event)
 		db.RequireOnce(t, event)
-	})
+	}))
 	forOneDriver(t, "are made after reading the default one once, except for those of which it has an event", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		before := names(t, ib)

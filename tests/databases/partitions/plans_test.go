@@ -22,7 +22,7 @@ import (
 // time, PostgreSQL makes such a plan of a prepared statement to see whether it would be cheaper, and keeps it in that case.
 func TestStatementsAboutAnEvent(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "only use its partition", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "only use its partition", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
 		var (
@@ -149,5 +149,5 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 				t.Errorf("%s uses %v", name, used)
 			}
 		}
-	})
+	}))
 }

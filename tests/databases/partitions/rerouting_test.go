@@ -14,13 +14,13 @@ import (
 
 func TestAClaimThatWaitsForItsPartition(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "is retried", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "is retried", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		attachDuringRetry(t, db, 1, func(ib *inbox.Inbox, event string) {
 			if err := deliver(ib, db, event); err != nil {
 				t.Error(err)
 			}
 		})
-	})
+	}))
 	forOneDriver(t, "is redelivered if no retry is left", func(t *testing.T, db *testdb.DB) {
 		attachDuringRetry(t, db, 10, func(ib *inbox.Inbox, event string) { (&load{db: db}).deliver(t, ib, event) })
 	})

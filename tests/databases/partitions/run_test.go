@@ -15,7 +15,7 @@ import (
 
 func TestRun(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "creates partitions, archives and drops whole ones, and purges others row by row", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "creates partitions, archives and drops whole ones, and purges others row by row", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		young := eventAt(today().Add(-day))
 		consumers := db.NewUnmigrated(t, consumer)
@@ -70,7 +70,7 @@ func TestRun(t *testing.T) {
 		require.Equal(t, "archived", len(archived), 4)
 		require.Equal(t, "archived of the dropped one", slices.Contains(archived, events[0]) && slices.Contains(archived, events[1]), true)
 		deliverAll(t, consumers, db, young)
-	})
+	}))
 }
 
 func TestRetentionShorterThanAPeriod(t *testing.T) {

@@ -16,7 +16,7 @@ func TestArchive(t *testing.T) {
 	t.Parallel()
 
 	// Report 28: NServiceBus.NHibernate 143
-	forEachEngine(t, "every row is archived before it is deleted, in batches that are small enough for a short transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "every row is archived before it is deleted, in batches that are small enough for a short transaction", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		var (
 			mu   sync.Mutex
 			seen = make(map[string]int)
@@ -52,9 +52,9 @@ func TestArchive(t *testing.T) {
 		require.Equal(t, "purged", rows, 2500)
 		require.Equal(t, "archived", len(seen), 2500)
 		s.requireRows(t, "inbox", 0)
-	})
+	}))
 
-	forEachEngine(t, "rows that cannot be archived stay", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "rows that cannot be archived stay", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		refused := errors.New("the bucket is full")
 
 		for _, archive := range []func(context.Context, []inbox.Entry) error{
@@ -71,9 +71,9 @@ func TestArchive(t *testing.T) {
 			s.requireRows(t, "inbox", 1)
 			s.requireRows(t, "inbox_outputs", 1)
 		}
-	})
+	}))
 
-	forEachEngine(t, "an event that is forgotten and handled again during archiving stays", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an event that is forgotten and handled again during archiving stays", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		var s *service
 
 		s = newService(t, db, inbox.WithArchive(func(ctx context.Context, _ []inbox.Entry) error {
@@ -93,10 +93,10 @@ func TestArchive(t *testing.T) {
 		s.requireRows(t, "inbox", 1)
 		s.requireRows(t, "inbox_outputs", 1)
 		require.Equal(t, "effects", s.Effects(t)["e1"], 2)
-	})
+	}))
 
 	// Report 6: Wolverine 3116
-	forEachEngine(t, "consumers do not wait for the archive, neither with duplicates nor with new events", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "consumers do not wait for the archive, neither with duplicates nor with new events", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		entered, finish := make(chan struct{}, 1), make(chan struct{})
 		s := newService(t, db, inbox.WithArchive(func(context.Context, []inbox.Entry) error {
 			entered <- struct{}{}
@@ -125,5 +125,5 @@ func TestArchive(t *testing.T) {
 		close(finish)
 		require.OK(t, require.Await(t, "the purge", purged))
 		s.requireRows(t, "inbox", 1)
-	})
+	}))
 }

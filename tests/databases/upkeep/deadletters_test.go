@@ -32,7 +32,7 @@ func bury(t testing.TB, s *service, ids ...string) {
 func TestDeadLetterRetention(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "old dead letters are archived with payload and last error, and their events stay recorded", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "old dead letters are archived with payload and last error, and their events stay recorded", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		archived := make(chan []inbox.Entry, 10)
 		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour),
 			inbox.WithArchive(func(_ context.Context, entries []inbox.Entry) error {
@@ -73,9 +73,9 @@ func TestDeadLetterRetention(t *testing.T) {
 			return n == 1
 		})
 		require.Equal(t, "archived resolution", require.Await(t, "the archive", archived)[0].Resolution, expired.Resolution)
-	})
+	}))
 
-	forEachEngine(t, "with an archive, those that only a newer version can read are left to it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "with an archive, those that only a newer version can read are left to it", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		archived := make(chan []inbox.Entry, 10)
 		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour),
 			inbox.WithArchive(func(_ context.Context, entries []inbox.Entry) error {
@@ -94,17 +94,17 @@ func TestDeadLetterRetention(t *testing.T) {
 		require.Equal(t, "archived", len(entries), 1)
 		require.Equal(t, "event", entries[0].Event.ID, "old")
 		require.Eventually(t, "the others are left", func() bool { return s.Count(t, "inbox_payloads") == 4*6 })
-	})
+	}))
 
-	forEachEngine(t, "one pass removes more dead letters than a batch has", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "one pass removes more dead letters than a batch has", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour))
 		bury(t, s, everyKind(30)...)
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
 		fixture.StartUpkeep(t, s.Inbox)
 		s.AwaitEmptyQueue(t)
-	})
+	}))
 
-	forEachEngine(t, "without the option, dead letters stay for ever, whatever the retention is", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "without the option, dead letters stay for ever, whatever the retention is", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithRetention(time.Hour))
 		bury(t, s, "dead")
 		s.shift(t, "inbox_payloads", "dead_at", 100_000*time.Hour)
@@ -114,5 +114,5 @@ func TestDeadLetterRetention(t *testing.T) {
 		fixture.StartUpkeep(t, s.Inbox)
 		require.Eventually(t, "the processed event is gone", func() bool { return s.Count(t, "inbox") == 1 })
 		s.requireRows(t, "inbox_payloads", 1)
-	})
+	}))
 }

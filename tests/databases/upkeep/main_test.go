@@ -16,11 +16,10 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m)
 }
 
-// forEachEngine runs fn on PostgreSQL and on SQLite, each time on a new database with an effects table.
-func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
-		db.SetMaxOpenConns(8) // many tests share the server
-		fn(t, db)
-	})
+// withSmallPool limits the test's connections, because many tests share the server.
+func withSmallPool(test func(t *testing.T, db *testdb.DB)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
+		db.SetMaxOpenConns(8)
+		test(t, db)
+	}
 }

@@ -18,7 +18,7 @@ func TestPurge(t *testing.T) {
 	t.Parallel()
 
 	// Report 7: Wolverine 1876, eventuate-tram-core 46
-	forEachEngine(t, "old events are removed with their outputs, whatever their ids look like, and new ones stay", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "old events are removed with their outputs, whatever their ids look like, and new ones stay", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		old := everyKind(3)
 
@@ -37,7 +37,7 @@ func TestPurge(t *testing.T) {
 
 		s.process(t, old[1]) // a new event again
 		require.Equal(t, "effects of an event that was forgotten", s.Effects(t)[old[1]], 2)
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "old events from the future are found behind thousands of young ones", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
@@ -51,7 +51,7 @@ func TestPurge(t *testing.T) {
 		require.Equal(t, "purged", rows, 1)
 	})
 
-	forEachEngine(t, "events that are not processed stay, and those whose outputs are not published", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "events that are not processed stay, and those whose outputs are not published", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		s.process(t, "unpublished", "unprocessed")
 		s.makeOld(t, 2*time.Hour)
@@ -70,10 +70,10 @@ func TestPurge(t *testing.T) {
 		require.Equal(t, "purged", rows, 0)
 		s.requireRows(t, "inbox", 2)
 		s.requireRows(t, "inbox_outputs", 2)
-	})
+	}))
 
 	// Report 27: SlimMessageBus 375
-	forEachEngine(t, "old events are removed while consumers are always busy", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "old events are removed while consumers are always busy", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		fill(t, s, 500)
 
@@ -98,7 +98,7 @@ func TestPurge(t *testing.T) {
 		consumers.Wait()
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 500)
-	})
+	}))
 
 	// Reports 6, 28 and 36: Wolverine 3116, NServiceBus.NHibernate 143, PerformanceMonitor 2386
 	testdb.ForEach(t, testdb.All, "old events leave in small batches, and the next pass continues after one that was interrupted", func(t *testing.T, db *testdb.DB) {
@@ -119,7 +119,7 @@ func TestPurge(t *testing.T) {
 		s.requireRows(t, "inbox", 0)
 	})
 
-	forEachEngine(t, "two purges at the same time remove each row once", func(t *testing.T, db *testdb.DB) { // Report 4: NServiceBus.Persistence.Sql 778, CAP 1809
+	testdb.ForEachDialect(t, "two purges at the same time remove each row once", withSmallPool(func(t *testing.T, db *testdb.DB) { // Report 4: NServiceBus.Persistence.Sql 778, CAP 1809
 		s := newService(t, db)
 		fill(t, s, 4100)
 
@@ -144,9 +144,9 @@ func TestPurge(t *testing.T) {
 		_, err := s.Purge(t.Context(), time.Hour) // rows that the other purge had locked
 		require.OK(t, err)
 		s.requireRows(t, "inbox", 0)
-	})
+	}))
 
-	forEachEngine(t, "missing tables are an error that says so", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "missing tables are an error that says so", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		logged := fixture.NewLog()
 
 		ib := db.NewUnmigrated(t, inbox.WithRetention(time.Hour), inbox.WithLogger(logged))
@@ -162,7 +162,7 @@ func TestPurge(t *testing.T) {
 
 		_, err = ib.Purge(t.Context(), 30) // days, somebody thought
 		require.ErrorNames(t, err, "30ns")
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "locked rows are skipped without waiting", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)

@@ -20,7 +20,7 @@ func idOf(t time.Time) string { return ulid.MustNew(ulid.Timestamp(t), zeros{}).
 func TestRefuseOlderThan(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "an old event that is not on record is refused, and leaves no record", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an old event that is not on record is refused, and leaves no record", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithRetention(2*time.Hour), inbox.WithRefuseOlderThan(time.Hour))
 		old := idOf(time.Now().Add(-61 * time.Minute))
 
@@ -36,18 +36,18 @@ func TestRefuseOlderThan(t *testing.T) {
 
 		s.process(t, idOf(time.Now().Add(-59*time.Minute)), "without a time", idOf(time.Now().Add(time.Hour)))
 		s.requireRows(t, "inbox", 3)
-	})
+	}))
 
-	forEachEngine(t, "an old event that is on record is a duplicate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an old event that is on record is a duplicate", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		old := idOf(time.Now().Add(-2 * time.Hour))
 		newService(t, db).process(t, old)
 
 		outputs, err := newService(t, db, inbox.WithRefuseOlderThan(time.Hour)).deliver(old)
 		require.OK(t, err)
 		require.Equal(t, "outputs", len(outputs), 1)
-	})
+	}))
 
-	forEachEngine(t, "in store-then-process, an old event becomes a dead letter and is not dispatched", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "in store-then-process, an old event becomes a dead letter and is not dispatched", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithRefuseOlderThan(time.Hour))
 		pubSub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 		old, young := idOf(time.Now().Add(-2*time.Hour)), idOf(time.Now())
@@ -85,5 +85,5 @@ func TestRefuseOlderThan(t *testing.T) {
 		msg = require.Await(t, "the requeued event", messages)
 		require.Equal(t, "event", msg.UUID, old)
 		msg.Ack()
-	})
+	}))
 }

@@ -21,16 +21,16 @@ import (
 func TestRun(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "the first pass is immediate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "the first pass is immediate", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithRetention(time.Hour))
 		s.process(t, everyKind(2)...)
 		s.makeOld(t, 2*time.Hour)
 		fixture.StartUpkeep(t, s.Inbox)
 		require.Eventually(t, "old rows are gone", func() bool { return s.Count(t, "inbox") == 0 })
-	})
+	}))
 
 	// Report 5: NServiceBus.NHibernate 334
-	forEachEngine(t, "without a retention nothing is removed, but stale events are reported", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "without a retention nothing is removed, but stale events are reported", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		s.process(t, "old", "stale")
 		s.makeOld(t, 1000*time.Hour)
@@ -54,9 +54,9 @@ func TestRun(t *testing.T) {
 		stop()
 		s.requireRows(t, "inbox", 2)
 		s.requireRows(t, "inbox_outputs", 2)
-	})
+	}))
 
-	forEachEngine(t, "the lease is released when Run ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "the lease is released when Run ends", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		// The first lease outlasts the test, so the second Run can work only if that lease is released.
 		for _, lease := range []time.Duration{time.Hour, 10 * time.Second} {
 			db.SetTiming(t, func(d *timing.Durations) { d.UpkeepLease, d.Resign = lease, require.Patience })
@@ -70,9 +70,9 @@ func TestRun(t *testing.T) {
 			require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
 			stop()
 		}
-	})
+	}))
 
-	forEachEngine(t, "a duty that takes long does not hold up the others", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a duty that takes long does not hold up the others", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		archiving, done := make(chan struct{}), make(chan string, 100)
 		s := newService(t, db, inbox.WithRetention(time.Hour),
 			inbox.WithArchive(func(ctx context.Context, _ []inbox.Entry) error {
@@ -89,9 +89,9 @@ func TestRun(t *testing.T) {
 		s.makeOld(t, 2*time.Hour)
 		fixture.StartUpkeep(t, s.Inbox)
 		require.Equal(t, "done meanwhile", require.Await(t, "another duty", done), "stale")
-	})
+	}))
 
-	forEachEngine(t, "a failing pass is logged once and repeated, and rows stay meanwhile", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a failing pass is logged once and repeated, and rows stay meanwhile", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		var (
 			failures atomic.Int32
 			logged   = fixture.NewLog()
@@ -142,13 +142,13 @@ func TestRun(t *testing.T) {
 		require.Equal(t, "error of the last failure", strings.Contains(purge.LastError, "panic: no bucket"), true)
 		require.Equal(t, "failed before it succeeded", !purge.LastFailure.IsZero() && purge.LastFailure.Before(purge.LastSuccess), true)
 		require.Equal(t, "archived", <-archived, int64(1))
-	})
+	}))
 }
 
 // A process that was suspended for longer than its lease continues in the middle of a batch.
 func TestLeaseLost(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "a process that has lost the lease stops", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a process that has lost the lease stops", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		entered, finish := make(chan struct{}, 10), make(chan struct{})
 
 		logged := fixture.NewLog()
@@ -183,5 +183,5 @@ func TestLeaseLost(t *testing.T) {
 		s.requireRows(t, "inbox", 1)
 		require.Equal(t, "leases of others",
 			s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_upkeep")+" WHERE owner = "+other), 1)
-	})
+	}))
 }

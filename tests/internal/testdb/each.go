@@ -57,9 +57,12 @@ func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 	return Included(t, engines...)
 }
 
+// Test is the body of a test that has its own database. A suite adds its set-up by wrapping a Test.
+type Test = func(t *testing.T, db *DB)
+
 // ForEach runs fn as a subtest for each engine in the [Sample], in parallel. Each subtest has its own database with an effects
 // table. sentence says what behaviour fn tests.
-func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing.T, db *DB)) {
+func ForEach(t *testing.T, engines []Engine, sentence string, fn Test) {
 	t.Helper()
 
 	if engines = Sample(t, sentence, engines...); len(engines) == 0 {
@@ -82,7 +85,7 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing
 // ForEachDialect is ForEach with SQLite and one of the PostgreSQL drivers, for behaviour that does not depend on the driver.
 // Some tests use one, and some the other, and half of them run on MariaDB, too. With make test_all each uses all.
 // All of them run on a MySQL server that was selected for the run.
-func ForEachDialect(t *testing.T, sentence string, fn func(t *testing.T, db *DB)) {
+func ForEachDialect(t *testing.T, sentence string, fn Test) {
 	t.Helper()
 
 	engines := All

@@ -39,8 +39,9 @@ var (
 	SQLite = Engine{"sqlite", "sqlite", inbox.SQLite}
 	MySQL  = Engine{"mysql", "mysql", inbox.MySQL}
 
-	All     = []Engine{PQ, PGX, SQLite, MySQL}
-	Servers = []Engine{PQ, PGX, MySQL} // several transactions can write at once
+	All      = []Engine{PQ, PGX, SQLite, MySQL}
+	Postgres = []Engine{PQ, PGX}
+	Servers  = []Engine{PQ, PGX, MySQL} // several transactions can write at once
 )
 
 // Server returns the name of the engine's server, see servers.New.

@@ -17,7 +17,7 @@ import (
 func TestHandlerThatWaitsForAnotherMessageOfItsBatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "waits for a bounded time, after which the other message is handled without it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "waits for a bounded time, after which the other message is handled without it", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		e2 := make(chan struct{})
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -73,7 +73,7 @@ func TestHandlerThatWaitsForAnotherMessageOfItsBatch(t *testing.T) {
 func TestBatchesThatHangInTheirCommit(t *testing.T) {
 	t.Parallel()
 
-	forEachPostgres(t, "leave their places to other messages", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "leave their places to other messages", func(t *testing.T, db *testdb.DB) {
 		const places = 4
 
 		gate, hang := db.Table("gate"), db.Table("hang")
@@ -127,7 +127,7 @@ const txTimeout = 3 * time.Second
 func TestWithTxTimeoutOverABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "bounds all handlers of the batch together, and after a failure each alone", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "bounds all handlers of the batch together, and after a failure each alone", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 
 		s := newStation(t, db, inbox.WithTxTimeout(txTimeout))
@@ -150,7 +150,7 @@ func TestWithTxTimeoutOverABatch(t *testing.T) {
 		s.requireIdle(t)
 	})
 
-	forEachEngine(t, "only fails the message that is too slow on its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "only fails the message that is too slow on its own", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 
 		s := newStation(t, db, inbox.WithTxTimeout(txTimeout))
@@ -169,7 +169,7 @@ func TestWithTxTimeoutOverABatch(t *testing.T) {
 func TestSerializableBatches(t *testing.T) {
 	t.Parallel()
 
-	forEachPostgres(t, "that conflict are run again one by one, and no update is lost", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "that conflict are run again one by one, and no update is lost", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("total")+" (n integer)")
 		db.Exec(t, "INSERT INTO "+db.Table("total")+" VALUES (0)")
 
@@ -234,7 +234,7 @@ func TestWithOutboxInABatch(t *testing.T) {
 
 	values := routerValues(t)
 
-	forEachEngine(t, "publishes in the shared transaction, and only fails the message whose outputs are refused", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes in the shared transaction, and only fails the message whose outputs are refused", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("outbox")+" (uuid text NOT NULL)")
 
 		s := newStation(t, db, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {

@@ -89,7 +89,7 @@ func has(id string, fail func() error) func(int, []*message.Message, *sql.Tx) er
 func TestHandlersForManyMessages(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "get all of a transaction in one call, and duplicates not at all", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "get all of a transaction in one call, and duplicates not at all", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db)
 		requireOK(t, c.together(t, deliveries("e1", "e2", "e1", "e3")...))
 		requireOK(t, c.together(t, deliveries("e2", "e4", "e5")...))
@@ -97,7 +97,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3", "e4", "e5")
 	})
 
-	forEachEngine(t, "get a single message without batching", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "get a single message without batching", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db, inbox.WithBatching(1))
 		requireOK(t, []result{c.deliver(delivery("e1")), c.deliver(delivery("e1")), c.deliver(delivery("e2"))})
 		require.Equal(t, "calls", c.calls, [][]string{{"e1"}, {"e2"}})
@@ -105,7 +105,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 	})
 
 	for name, fail := range map[string]func() error{"an error": func() error { return errBroken }, "a panic": func() error { panic("oops") }} {
-		forEachEngine(t, "fail with "+name+" only for the message that causes it", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "fail with "+name+" only for the message that causes it", func(t *testing.T, db *testdb.DB) {
 			c := newCollector(t, db)
 			c.fails = has("e2", fail)
 			results := c.together(t, deliveries("e1", "e2", "e3")...)
@@ -115,7 +115,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "may change their messages, and get them unchanged when they are called again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "may change their messages, and get them unchanged when they are called again", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db)
 		c.fails = func(call int, msgs []*message.Message, tx *sql.Tx) error {
 			err := has("e2", func() error { return errBroken })(call, msgs, tx)
@@ -135,7 +135,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		db.RequireOnce(t, "e1", "e3")
 	})
 
-	forEachEngine(t, "may end the transaction, and every event still has one effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "may end the transaction, and every event still has one effect", func(t *testing.T, db *testdb.DB) {
 		for name, end := range endings {
 			c := newCollector(t, db)
 			c.fails = func(call int, _ []*message.Message, tx *sql.Tx) error {
@@ -155,7 +155,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "lose no event if another handler of the batch ends the transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "lose no event if another handler of the batch ends the transaction", func(t *testing.T, db *testdb.DB) {
 		for name, end := range endings {
 			c := newCollector(t, db)
 			collect := c.mw
@@ -184,7 +184,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "keep their messages to themselves if they take too long", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "keep their messages to themselves if they take too long", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db)
 		c.fails = func(call int, msgs []*message.Message, tx *sql.Tx) error {
 			if call > 1 {
@@ -208,7 +208,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 
-	forEachEngine(t, "can register AfterCommit functions for each message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "can register AfterCommit functions for each message", func(t *testing.T, db *testdb.DB) {
 		var committed []string
 
 		c := newCollector(t, db)
@@ -229,7 +229,7 @@ func TestHandlersForManyMessages(t *testing.T) {
 		require.Equal(t, "committed", committed, []string{"e1", "e2", "e3"})
 	})
 
-	forEachEngine(t, "handle a thousand messages of which one is bad", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "handle a thousand messages of which one is bad", func(t *testing.T, db *testdb.DB) {
 		ids := numbered(1000)
 		c := newCollector(t, db, inbox.WithBatching(1000))
 		c.fails = has("e500", func() error { return errBroken })

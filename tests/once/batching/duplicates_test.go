@@ -18,7 +18,7 @@ import (
 func TestDuplicates(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "of one event in the same batch run the handler once, and all get its outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of one event in the same batch run the handler once, and all get its outputs", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = answer
 		results := s.together(t, deliveries("e1", "e2", "e1", "e1", "e3")...)
@@ -32,7 +32,7 @@ func TestDuplicates(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "run the handler if the first delivery failed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "run the handler if the first delivery failed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e1", func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run <= 2 { // in the batch, and alone
@@ -47,7 +47,7 @@ func TestDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2")
 	})
 
-	forEachEngine(t, "in a batch with new events are skipped, and get the stored outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "in a batch with new events are skipped, and get the stored outputs", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = answer
 		first := s.together(t, deliveries("e1", "e2")...)
@@ -59,7 +59,7 @@ func TestDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3", "e4")
 	})
 
-	forEachEngine(t, "in a batch without new events are skipped", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "in a batch without new events are skipped", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		requireOK(t, s.together(t, deliveries("e1", "e2")...))
 		requireOK(t, s.together(t, deliveries("e2", "e1")...))
@@ -101,7 +101,7 @@ func TestDuplicates(t *testing.T) {
 			db.RequireOnce(t, "e1", "e2", "e3")
 		})
 
-	forEachPostgres(t, "of an event that is being handled here take no connection, and delay no other message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "of an event that is being handled here take no connection, and delay no other message", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.pool.SetMaxOpenConns(2)
 
@@ -125,7 +125,7 @@ func TestDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2")
 	})
 
-	forEachPostgres(t, "that are being handled by another process delay no other message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "that are being handled by another process delay no other message", func(t *testing.T, db *testdb.DB) {
 		other := newStation(t, db, inbox.WithBatching(1))
 		release := make(chan struct{})
 		began := make(chan struct{})
@@ -172,7 +172,7 @@ func requireSame(t testing.TB, want, got []*message.Message) {
 func TestTwoProcessesThatBatchTheSameEventsInOppositeOrder(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "do not deadlock, and handle each event once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not deadlock, and handle each event once", func(t *testing.T, db *testdb.DB) {
 		const batches, size = 3, 10
 
 		stations := []*station{newStation(t, db), newStation(t, db)}
@@ -233,7 +233,7 @@ func claimSlowly(t testing.TB, db *testdb.DB) {
 func TestOutputsOfABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are stored, and a redelivery gets the same ones", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are stored, and a redelivery gets the same ones", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = answer
 		first := s.together(t, deliveries("e1", "e2", "e3")...)
@@ -247,7 +247,7 @@ func TestOutputsOfABatch(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "that cannot be stored only fail their own message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that cannot be stored only fail their own message", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 			if msg.UUID == "e2" {
@@ -267,7 +267,7 @@ func TestOutputsOfABatch(t *testing.T) {
 func TestMessageThatIsCancelledWhileItWaits(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "leaves the batch, and the others are handled", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "leaves the batch, and the others are handled", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := newStation(t, db)
 		messages := deliveries("e1", "e2", "e3")

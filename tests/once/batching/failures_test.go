@@ -43,7 +43,7 @@ func (o *invalidOrder) Unwrap() error { return o.cause }
 func TestFailureInABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "whose error is a nil pointer, fails its message and does not end the process", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "whose error is a nil pointer, fails its message and does not end the process", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) {
 			var invalid *invalidOrder
@@ -56,7 +56,7 @@ func TestFailureInABatch(t *testing.T) {
 		db.RequireOnce(t, "e2", "e3")
 	})
 
-	forEachEngine(t, "one message fails with its error, and the others succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "one message fails with its error, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
 		results := s.together(t, deliveries("e1", "e2", "e3")...)
@@ -80,7 +80,7 @@ func TestFailureInABatch(t *testing.T) {
 		"fails":  func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken },
 		"panics": func(int, *message.Message) ([]*message.Message, error) { panic("oops") },
 	} {
-		forEachEngine(t, "a message that always "+name+" does not fail the batches that it is in", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "a message that always "+name+" does not fail the batches that it is in", func(t *testing.T, db *testdb.DB) {
 			s := newStation(t, db)
 			s.then = only("e1", fail)
 			s.together(t, deliveries("e1", "e2")...)
@@ -91,7 +91,7 @@ func TestFailureInABatch(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "messages that always fail and come back at once do not keep the others waiting", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "messages that always fail and come back at once do not keep the others waiting", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			if msg.UUID == "good" {
@@ -171,7 +171,7 @@ func TestFailureInABatch(t *testing.T) {
 	})
 
 	// watermill 579
-	forEachEngine(t, "a panic reaches the goroutine of its own message, and the others succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a panic reaches the goroutine of its own message, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { panic("oops") })
 		results := s.together(t, deliveries("e1", "e2", "e3")...)
@@ -182,7 +182,7 @@ func TestFailureInABatch(t *testing.T) {
 		s.requireIdle(t)
 	})
 
-	forEachEngine(t, "a skipped message leaves no trace, and the others succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a skipped message leaves no trace, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return deliveries("o1"), inbox.ErrSkip })
 		results := s.together(t, deliveries("e1", "e2", "e3")...)
@@ -193,7 +193,7 @@ func TestFailureInABatch(t *testing.T) {
 	})
 
 	// camel 24710, spring-integration 3609
-	forEachPostgres(t, "a message that aborts the transaction fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "a message that aborts the transaction fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
@@ -211,7 +211,7 @@ func TestFailureInABatch(t *testing.T) {
 		db.RequireOnce(t, "e1", "e3")
 	})
 
-	forEachEngine(t, "an error inside InTx only undoes what InTx wrote", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an error inside InTx only undoes what InTx wrote", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
 			require.ErrorIs(t, inbox.InTx(msg.Context(), func(*sql.Tx) error { return errors.Join(effect(db, msg), errBroken) }), errBroken)
@@ -223,7 +223,7 @@ func TestFailureInABatch(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 
-	forEachEngine(t, "a handler calls runtime.Goexit, and the other messages succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a handler calls runtime.Goexit, and the other messages succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run == 1 {
@@ -237,7 +237,7 @@ func TestFailureInABatch(t *testing.T) {
 		s.requireIdle(t)
 	})
 
-	forEachEngine(t, "a message that is cancelled while its handler runs fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message that is cancelled while its handler runs fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := newStation(t, db)
 		s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -311,7 +311,7 @@ func TestHandlerThatEndsTheTransactionOfABatch(t *testing.T) {
 	})
 
 	for name, end := range endings {
-		forEachEngine(t, "with "+name+" and then takes too long neither loses nor doubles an event", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "with "+name+" and then takes too long neither loses nor doubles an event", func(t *testing.T, db *testdb.DB) {
 			s := newStation(t, db)
 			others := make(chan string, 2)
 			s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
@@ -340,7 +340,7 @@ func TestHandlerThatEndsTheTransactionOfABatch(t *testing.T) {
 				sentence += " and fails"
 			}
 
-			forEachEngine(t, sentence+" neither loses nor doubles an event", func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, sentence+" neither loses nor doubles an event", func(t *testing.T, db *testdb.DB) {
 				s := newStation(t, db)
 				s.then = only("e2", func(run int, msg *message.Message) ([]*message.Message, error) {
 					if run > 1 {

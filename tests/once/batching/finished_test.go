@@ -14,7 +14,7 @@ import (
 func TestMessagesOfABatchAreFinishedAtItsCommit(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "so that losing a lease later has no effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "so that losing a lease later has no effect", func(t *testing.T, db *testdb.DB) {
 		const lease = 3 * time.Second
 
 		ids := numbered(5)

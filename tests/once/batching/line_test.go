@@ -72,7 +72,7 @@ func (s *station) notes() (runs func() []string) {
 func TestMessagesOfOneOrderingKey(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "share a transaction, in their order", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "share a transaction, in their order", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		runs := s.notes()
 		requireOK(t, s.together(t, inLine("e3", "e1", "e2")...))
@@ -80,7 +80,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		require.Equal(t, "runs", runs(), []string{"e3", "e1", "e2"})
 	})
 
-	forEachEngine(t, "are refused behind one that fails, without an error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are refused behind one that fails, without an error", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
 		messages := inLine("e1", "e2", "e3", "e4")
@@ -91,7 +91,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "are refused behind one that fails, even if one between them is a duplicate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are refused behind one that fails, even if one between them is a duplicate", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		requireOK(t, []result{s.deliver(delivery("e2"))})
 		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
@@ -102,7 +102,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		db.RequireOnce(t, "e2")
 	})
 
-	forEachEngine(t, "are refused, without an error, if their time ends while they wait for each other", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are refused, without an error, if their time ends while they wait for each other", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := newStation(t, db)
 		messages := follow(ctx, func() {}, "e1", "e2")
@@ -117,7 +117,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "are refused, without an error, if their time ends when one before them has failed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are refused, without an error, if their time ends when one before them has failed", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := newStation(t, db)
 		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
@@ -132,7 +132,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		q.start(t)
 	})
 
-	forEachEngine(t, "run their AfterCommit functions in order", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "run their AfterCommit functions in order", func(t *testing.T, db *testdb.DB) {
 		var (
 			mu  sync.Mutex
 			ran []string
@@ -155,7 +155,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		require.Equal(t, "functions that ran", ran, ids)
 	})
 
-	forEachEngine(t, "keep their order if one cannot be claimed with the others", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "keep their order if one cannot be claimed with the others", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		requireOK(t, []result{s.deliver(delivery("e1"))})
 		db.Exec(t, "UPDATE "+db.Table("inbox")+" SET processed_at = NULL") // as if it was stored, and its message is gone
@@ -165,7 +165,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		require.Equal(t, "runs", runs(), []string{"e1", "e2"})
 	})
 
-	forEachEngine(t, "are not collected for a handler of many", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are not collected for a handler of many", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db)
 		requireOK(t, c.together(t, inLine("e1", "e2", "e3")...))
 		require.Equal(t, "calls", c.calls, [][]string{{"e1"}, {"e2"}, {"e3"}})
@@ -192,7 +192,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		require.Equal(t, "after which another one may come", followed, []string{"consumer", "collector"})
 	})
 
-	forEachPostgres(t, "wait for each other if their inboxes are not the same", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "wait for each other if their inboxes are not the same", func(t *testing.T, db *testdb.DB) {
 		s, other := newStation(t, db), newStation(t, db, inbox.WithBatching(1))
 		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
 		messages := inLine("e1", "e2")

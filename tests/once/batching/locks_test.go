@@ -80,7 +80,7 @@ func TestLockTimeoutOfABatchLosesNoWrite(t *testing.T) {
 			return execInTx(ctx, "ROLLBACK TO own")
 		},
 	} {
-		forEachPostgres(t, "if the handler "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Postgres, "if the handler "+name, func(t *testing.T, db *testdb.DB) {
 			s, total := newStation(t, db), newLockedTotal(t, db)
 			defer s.ib.DB().Close()
 
@@ -92,7 +92,7 @@ func TestLockTimeoutOfABatchLosesNoWrite(t *testing.T) {
 		})
 	}
 
-	forEachPostgres(t, "if a deferred trigger suppresses errors", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "if a deferred trigger suppresses errors", func(t *testing.T, db *testdb.DB) {
 		total, count := newLockedTotal(t, db), db.Table("count_effect")
 		db.Exec(t, "CREATE FUNCTION "+count+"() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN "+total.bestEffort+"; RETURN NULL; END $$")
 		db.Exec(t, "CREATE CONSTRAINT TRIGGER count_effect AFTER INSERT ON "+db.Table("effects")+
@@ -104,7 +104,7 @@ func TestLockTimeoutOfABatchLosesNoWrite(t *testing.T) {
 		db.RequireOnce(t, numbered(4)...)
 	})
 
-	forEachPostgres(t, "if a function for many messages suppresses errors", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "if a function for many messages suppresses errors", func(t *testing.T, db *testdb.DB) {
 		c, total := newCollector(t, db), newLockedTotal(t, db)
 		c.fails = func(call int, msgs []*message.Message, _ *sql.Tx) error {
 			switch {

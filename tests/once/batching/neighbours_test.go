@@ -13,7 +13,7 @@ import (
 func TestLimitsOfABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "messages after a failure share a transaction again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "messages after a failure share a transaction again", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
 		s.together(t, deliveries(numbered(4)...)...)
@@ -22,7 +22,7 @@ func TestLimitsOfABatch(t *testing.T) {
 		db.RequireOnce(t, "e1", "e3", "e4")
 	})
 
-	forEachPostgres(t, "a transaction has fewer than 64 subtransactions", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "a transaction has fewer than 64 subtransactions", func(t *testing.T, db *testdb.DB) {
 		s, savepoints := newStation(t, db), make(map[*sql.Tx]int)
 		s.then = func(_ int, msg *message.Message) (_ []*message.Message, err error) {
 			for i := 0; i < 8 && err == nil; i++ {

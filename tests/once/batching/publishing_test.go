@@ -60,7 +60,7 @@ func (*notices) Close() error { return nil }
 func TestKeptMessagesOfABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are published in the order of their key, also for duplicates", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are published in the order of their key, also for duplicates", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		n := newNotices(t, s)
 		n.refused = "e3"
@@ -75,7 +75,7 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 		require.Equal(t, "published", n.sent, []string{"e3", "e1", "e2"})
 	})
 
-	forEachEngine(t, "do not overtake a message that could not be published", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not overtake a message that could not be published", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		n := newNotices(t, s)
 		n.refused = "e2"
@@ -89,7 +89,7 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 		require.Equal(t, "published", n.sent, []string{"e1", "e2", "e3"})
 	})
 
-	forEachEngine(t, "are published once although a neighbour's failure repeats their handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are published once although a neighbour's failure repeats their handler", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		n := newNotices(t, s)
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -105,7 +105,7 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 		require.Equal(t, "published", n.sent, []string{"e1"})
 	})
 
-	forEachEngine(t, "may come from the function of inbox.Batch", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "may come from the function of inbox.Batch", func(t *testing.T, db *testdb.DB) {
 		c := newCollector(t, db)
 		n := newNotices(t, c.station)
 		c.fails = func(_ int, msgs []*message.Message, _ *sql.Tx) error {

@@ -17,7 +17,7 @@ import (
 func TestMessagesInFlightTogether(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "share a transaction, and each has one effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "share a transaction, and each has one effect", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		ids := numbered(20)
 		requireOK(t, s.together(t, deliveries(ids...)...))
@@ -28,7 +28,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		s.requireIdle(t)
 	})
 
-	forEachEngine(t, "are at most as many in a transaction as WithBatching says", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are at most as many in a transaction as WithBatching says", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, inbox.WithBatching(2))
 		ids := numbered(5)
 		requireOK(t, s.together(t, deliveries(ids...)...))
@@ -42,7 +42,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		db.RequireOnce(t, ids...)
 	})
 
-	forEachEngine(t, "do not wait for others to fill a batch", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not wait for others to fill a batch", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		requireOK(t, []result{s.deliver(delivery("e1")), s.deliver(delivery("e2"))})
 
@@ -53,7 +53,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2")
 	})
 
-	forEachEngine(t, "keep their own contexts", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "keep their own contexts", func(t *testing.T, db *testdb.DB) {
 		type key struct{}
 
 		s := newStation(t, db)
@@ -80,7 +80,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "do not share a transaction with those of another handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not share a transaction with those of another handler", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		other := newStation(t, db)
 		other.pool, other.ib = s.pool, s.ib
@@ -111,7 +111,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 func TestAfterCommitInABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "runs after the commit, in order, and not for a run that was rolled back", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "runs after the commit, in order, and not for a run that was rolled back", func(t *testing.T, db *testdb.DB) {
 		var (
 			mu  sync.Mutex
 			ran = make(map[string][]int)
@@ -148,7 +148,7 @@ func TestAfterCommitInABatch(t *testing.T) {
 func TestHooksOfABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are called for each message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are called for each message", func(t *testing.T, db *testdb.DB) {
 		var (
 			mu     sync.Mutex
 			called []string
@@ -186,7 +186,7 @@ func TestHooksOfABatch(t *testing.T) {
 func TestTimedOverABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "reports one claim, one commit, and each handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "reports one claim, one commit, and each handler", func(t *testing.T, db *testdb.DB) {
 		var (
 			mu    sync.Mutex
 			steps []string

@@ -50,14 +50,14 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 
 	nothing := func(string, *sql.Tx) error { return nil }
 
-	forEachEngine(t, "work on a pool with one connection", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "work on a pool with one connection", func(t *testing.T, db *testdb.DB) {
 		w := startWorkerWith(t, db, 1, nil, nil, "e1", "e2", "e3")
 		requireDone(t, w.together(t, nothing, "e1", "e2", "e3"), "e1", "e2", "e3")
 		w.requireShared(t, "e1", "e2", "e3")
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 
-	forEachEngine(t, "work after the message's context has ended", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "work after the message's context has ended", func(t *testing.T, db *testdb.DB) {
 		w := startWorker(t, db, nil, "e1", "e2", "e3")
 		ended, end := context.WithCancel(w.messages["e2"].Context())
 		w.messages["e2"].SetContext(ended)
@@ -67,7 +67,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 	})
 
 	// camel 24710, spring-integration 3609
-	forEachPostgres(t, "do not fail if another call aborts the transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "do not fail if another call aborts the transaction", func(t *testing.T, db *testdb.DB) {
 		w := startWorker(t, db, nil, "e1", "e2", "e3")
 		results := w.together(t, func(id string, tx *sql.Tx) error {
 			if id == "e2" {
@@ -86,7 +86,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 		w.requireProcessed(t, 2)
 	})
 
-	forEachPostgres(t, "do not wait for as long as a statement of another call does", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "do not wait for as long as a statement of another call does", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("accounts")+" AS SELECT 1 AS id")
 
 		locking, err := db.BeginTx(t.Context(), nil)
@@ -143,7 +143,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 
-	forEachEngine(t, "share a timeout, and after a failure each has its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "share a timeout, and after a failure each has its own", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 
 		w := startWorkerWith(t, db, 6, []inbox.Option{inbox.WithTxTimeout(txTimeout)}, nil, "e1", "e2", "e3")
@@ -164,7 +164,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 
-	forEachEngine(t, "make the next message of an ordering key due, even if the subscriber no longer has WithOrderingKey", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "make the next message of an ordering key due, even if the subscriber no longer has WithOrderingKey", func(t *testing.T, db *testdb.DB) {
 		storeOrdered(t, db, "a1", "b1", "a2", "b2")
 		w := startWorker(t, db, nil, "a1", "b1")
 		requireDone(t, w.together(t, nothing, "a1", "b1"), "a1", "b1")
@@ -173,7 +173,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 		dispatch(t, db.New(t), nil, "a2", "b2")
 	})
 
-	forEachPostgres(t, "lose no update at SERIALIZABLE", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "lose no update at SERIALIZABLE", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("total")+" (n integer)")
 		db.Exec(t, "INSERT INTO "+db.Table("total")+" VALUES (0)")
 
@@ -202,7 +202,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 func TestStoredMessagesUnderTheMiddlewareInABatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "share a transaction, and each has its own outcome and outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "share a transaction, and each has its own outcome and outputs", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		stored, stop := dispatch(t, s.ib, nil, "e1", "e2", "e3", "e4")
 		s.then = answer
@@ -219,7 +219,7 @@ func TestStoredMessagesUnderTheMiddlewareInABatch(t *testing.T) {
 		stop()
 	})
 
-	forEachEngine(t, "have one effect, even if the broker delivers the same events to same-transaction mode", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "have one effect, even if the broker delivers the same events to same-transaction mode", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, fixture.Source("shop")) // a stored one has the topic's otherwise
 		stored, stop := dispatch(t, s.ib, nil, "e1", "e2")
 		requireOK(t, s.together(t, stored["e1"], delivery("e2"), delivery("e1"), delivery("e3"), stored["e2"]))

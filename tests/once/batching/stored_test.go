@@ -207,7 +207,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 
 	nothing := func(string, *sql.Tx) error { return nil }
 
-	forEachEngine(t, "share a transaction, which completes all messages", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "share a transaction, which completes all messages", func(t *testing.T, db *testdb.DB) {
 		ids := numbered(20)
 		w := startWorker(t, db, nil, ids...)
 
@@ -222,7 +222,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 		w.requireProcessed(t, len(ids))
 	})
 
-	forEachEngine(t, "are not affected by an error, a panic, ErrSkip, or an ended transaction in another call", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are not affected by an error, a panic, ErrSkip, or an ended transaction in another call", func(t *testing.T, db *testdb.DB) {
 		w := startWorker(t, db, nil, numbered(7)...)
 
 		var ended bool
@@ -262,7 +262,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 		require.Equal(t, "e5 is committed", effects["e5"] == 1, db.Engine != testdb.SQLite || results["e5"] == nil) // SQLite lets only the inbox commit
 	})
 
-	forEachEngine(t, "are neither lost nor run twice if one of them ends the transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are neither lost nor run twice if one of them ends the transaction", func(t *testing.T, db *testdb.DB) {
 		for name, end := range endings {
 			if name == "ROLLBACK BEGIN" {
 				continue
@@ -291,7 +291,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "return ErrLeaseLost only for the message that has lost its lease", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "return ErrLeaseLost only for the message that has lost its lease", func(t *testing.T, db *testdb.DB) {
 		w := startWorker(t, db, nil, "e1", "e2", "e3")
 		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET lease = lease + 1000000 WHERE inbox_payloads.key = "+
 			"(SELECT inbox.key FROM "+db.Table("inbox")+" WHERE event_id = 'e2')")

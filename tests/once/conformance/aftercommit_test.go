@@ -17,7 +17,7 @@ import (
 func TestAfterCommit(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "functions run in order once others see the commit, and not for duplicates", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "functions run in order once others see the commit, and not for duplicates", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		var ran []string
@@ -45,7 +45,7 @@ func TestAfterCommit(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "functions are dropped with a rollback", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "functions are dropped with a rollback", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		failure := errors.New("failed")
 
@@ -65,7 +65,7 @@ func TestAfterCommit(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "functions of a rolled back InTx are dropped, those around it stay", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "functions of a rolled back InTx are dropped, those around it stay", func(t *testing.T, db *testdb.DB) {
 		var ran []string
 
 		register := func(ctx context.Context, name string) {
@@ -95,7 +95,7 @@ func TestAfterCommit(t *testing.T) {
 		require.Equal(t, "ran", ran, []string{"before", "inside", "after"})
 	})
 
-	forEachEngine(t, "reports false where nothing will run", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "reports false where nothing will run", func(t *testing.T, db *testdb.DB) {
 		nothing := func(context.Context) { t.Error("ran") }
 		require.Equal(t, "outside an inbox", inbox.AfterCommit(context.Background(), nothing), false)
 
@@ -114,7 +114,7 @@ func TestAfterCommit(t *testing.T) {
 		require.Equal(t, "after the handler", inbox.AfterCommit(handlers, nothing), false)
 	})
 
-	forEachEngine(t, "context has the message's values, no cancellation and no transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "context has the message's values, no cancellation and no transaction", func(t *testing.T, db *testdb.DB) {
 		type key struct{}
 
 		ctx, cancel := context.WithCancel(context.WithValue(context.Background(), key{}, "value"))
@@ -147,7 +147,7 @@ func TestAfterCommit(t *testing.T) {
 		require.Equal(t, "ran", ran, true)
 	})
 
-	forEachEngine(t, "a panic stops no other function and does not fail the message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a panic stops no other function and does not fail the message", func(t *testing.T, db *testdb.DB) {
 		ran := 0
 		w := returning(db, delivery("o1"))
 		registering := func(msg *message.Message) ([]*message.Message, error) {

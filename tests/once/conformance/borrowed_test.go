@@ -29,7 +29,7 @@ func TestBorrowedMessage(t *testing.T) {
 	}
 
 	for name, failure := range map[string]error{"fails": errors.New("failed"), "succeeds": nil} {
-		forEachEngine(t, "stays the same event when a handler changes it and "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "stays the same event when a handler changes it and "+name, func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 			w.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 				require.Equal(t, "payload", string(msg.Payload), "payload of e1")
@@ -59,7 +59,7 @@ func TestBorrowedMessage(t *testing.T) {
 		})
 	}
 
-	forEachPostgres(t, "is restored before an attempt is repeated", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "is restored before an attempt is repeated", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 			require.Equal(t, "payload", string(msg.Payload), "payload of e1")
@@ -78,7 +78,7 @@ func TestBorrowedMessage(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "can be changed and returned as an output", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "can be changed and returned as an output", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			msg.UUID = "changed"
@@ -107,7 +107,7 @@ func TestBorrowedMessage(t *testing.T) {
 		w.requireRuns(t, 1)
 	})
 
-	forEachEngine(t, "acked by a handler that fails is reported as lost", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "acked by a handler that fails is reported as lost", func(t *testing.T, db *testdb.DB) {
 		logger := fixture.NewLog()
 		ib, failure := newInbox(t, db, inbox.WithLogger(logger)), errors.New("failed")
 
@@ -132,7 +132,7 @@ func TestBorrowedMessage(t *testing.T) {
 func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "by InstantAck inside of the inbox", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "by InstantAck inside of the inbox", func(t *testing.T, db *testdb.DB) {
 		logger := fixture.NewLog()
 		ib, w := newInbox(t, db, inbox.WithLogger(logger)), newWorker(db)
 
@@ -153,7 +153,7 @@ func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "copies of the incoming message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "copies of the incoming message", func(t *testing.T, db *testdb.DB) {
 		logger := fixture.NewLog()
 		ib := newInbox(t, db, inbox.WithLogger(logger))
 
@@ -188,7 +188,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 func TestInTxThatIsStillRunningIsNotCommitted(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "when the handler returns", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "when the handler returns", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		written, returned := make(chan struct{}), make(chan struct{})
 

@@ -27,7 +27,7 @@ func TestClaimCost(t *testing.T) {
 
 	// A spy would hide the driver from the inbox, which knows what it can expect of a driver. Other traffic would use
 	// up transaction ids.
-	forEachPostgres(t, "on a server without other traffic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "on a server without other traffic", func(t *testing.T, db *testdb.DB) {
 		db, sent := loggingPostgres(t, db.Engine)
 
 		t.Run(freshCosts, func(t *testing.T) { testFreshCost(t, db, sent) }) //nolint:paralleltest // they share the server
@@ -44,7 +44,7 @@ func TestClaimCost(t *testing.T) {
 			return s.AddNoPublisherHandler("h", "orders", s.pubsub, h) //nolint:staticcheck // deprecated, and in use
 		},
 	} {
-		forEachEngine(t, "a duplicate for a "+name+" costs two statements at most, and writes nothing", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "a duplicate for a "+name+" costs two statements at most, and writes nothing", func(t *testing.T, db *testdb.DB) {
 			db, spy := spied(t, db)
 			ib, s, w := db.New(t), newStation(t), newWorker(db)
 			add(s, fixture.WithoutOutputs(w.handle)).AddMiddleware(ib.Middleware)
@@ -84,7 +84,7 @@ func TestClaimCost(t *testing.T) {
 		spy.requireNoErrors(t)
 	})
 
-	forEachPostgres(t, "a duplicate leaves the connection usable", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "a duplicate leaves the connection usable", func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(1)
 		ib, w := newInbox(t, db), newWorker(db)
 
@@ -97,7 +97,7 @@ func TestClaimCost(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2")
 	})
 
-	forEachPostgres(t, "handling updates no row, failed or not", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "handling updates no row, failed or not", func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(1) // in their own session, a transaction's statistics are exact
 		ib, w := newInbox(t, db), newWorker(db)
 		failure := failing(db, errors.New("failed"))

@@ -17,7 +17,7 @@ import (
 func TestClaim(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "fresh event is handled once and redeliveries are duplicates", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "fresh event is handled once and redeliveries are duplicates", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for range 3 {
@@ -30,7 +30,7 @@ func TestClaim(t *testing.T) {
 		requireRecorded(t, db, 1)
 	})
 
-	forEachEngine(t, "the row says who handled what and that it is processed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "the row says who handled what and that it is processed", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		msg := delivery("e1")
@@ -57,7 +57,7 @@ func TestClaim(t *testing.T) {
 	})
 
 	// NServiceBus.NHibernate 117, MassTransit 3543
-	forEachEngine(t, "two consumers of one topic each handle an event once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two consumers of one topic each handle an event once", func(t *testing.T, db *testdb.DB) {
 		ib, s := db.New(t), newStation(t)
 		s.AddMiddleware(ib.Middleware)
 
@@ -77,7 +77,7 @@ func TestClaim(t *testing.T) {
 		requireRecorded(t, db, 2)
 	})
 
-	forEachEngine(t, "two sources that use the same id make two events", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two sources that use the same id make two events", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		h := func(msg *message.Message) ([]*message.Message, error) {
 			return nil, effectNamed(db, msg.Context(), msg.Metadata.Get("event_source"))
@@ -96,7 +96,7 @@ func TestClaim(t *testing.T) {
 		db.RequireOnce(t, "shop", "store")
 	})
 
-	forEachEngine(t, "two topics that carry the same id make two events", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two topics that carry the same id make two events", func(t *testing.T, db *testdb.DB) {
 		ib, s := db.New(t, fixture.Consumer(billing)), newStation(t)
 		s.AddMiddleware(ib.Middleware)
 
@@ -116,7 +116,7 @@ func TestClaim(t *testing.T) {
 		db.RequireOnce(t, "orders", "refunds")
 	})
 
-	forEachEngine(t, "another inbox on the same tables knows the event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "another inbox on the same tables knows the event", func(t *testing.T, db *testdb.DB) {
 		w := newWorker(db)
 
 		for range 2 { // the second one is as after a restart
@@ -129,7 +129,7 @@ func TestClaim(t *testing.T) {
 
 	for name, before := range map[string][]string{"a fresh event": {"e0"}, "a duplicate": {"e0", "e0"}} {
 		// camel 24809
-		forEachEngine(t, "a claim that failed after "+name+" leaves nothing that hides the event later", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "a claim that failed after "+name+" leaves nothing that hides the event later", func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 
 			for _, id := range before {

@@ -63,7 +63,7 @@ func newGate(db *testdb.DB) *gate {
 func TestConcurrentDuplicates(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "32 deliveries of one event at once have one effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "32 deliveries of one event at once have one effect", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		require.OK(t, deliverTogether(32, ib, w.handle, "e1"))
@@ -71,7 +71,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "a duplicate waits and is one when the first commits", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a duplicate waits and is one when the first commits", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
 		ib, first, second := newInbox(t, db), newGate(db), newWorker(db)
 
@@ -90,7 +90,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "a duplicate waits and runs when the first rolls back", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a duplicate waits and runs when the first rolls back", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
 		ib, first, second := newInbox(t, db), newGate(db), newWorker(db)
 		failure := errors.New("failed")
@@ -109,7 +109,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "two inboxes on the same tables, as in two processes, have one effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two inboxes on the same tables, as in two processes, have one effect", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
 		first, second := newGate(db), newWorker(db)
 

@@ -14,7 +14,7 @@ import (
 func TestContext(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "has the transaction, the same one with sqlx around it, and the event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "has the transaction, the same one with sqlx around it, and the event", func(t *testing.T, db *testdb.DB) {
 		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			tx, ok := inbox.TxFromContext(msg.Context())
 			require.Equal(t, "has a transaction", ok, true)
@@ -32,7 +32,7 @@ func TestContext(t *testing.T) {
 		require.OK(t, err)
 	})
 
-	forEachEngine(t, "sqlx binds names for the engine", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "sqlx binds names for the engine", func(t *testing.T, db *testdb.DB) {
 		type row struct{ Event, Note string }
 
 		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
@@ -62,7 +62,7 @@ func TestContext(t *testing.T) {
 		db.RequireOnce(t, "e1", "e2")
 	})
 
-	forEachEngine(t, "has nothing outside of an inbox and no transaction after the handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "has nothing outside of an inbox and no transaction after the handler", func(t *testing.T, db *testdb.DB) {
 		requireNone := func(ctx context.Context) {
 			t.Helper()
 
@@ -92,7 +92,7 @@ func TestContext(t *testing.T) {
 		requireNone(handlers)
 	})
 
-	forEachEngine(t, "keeps the message's own values and follows a middleware inside that derives from it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "keeps the message's own values and follows a middleware inside that derives from it", func(t *testing.T, db *testdb.DB) {
 		type key struct{}
 
 		ib := newInbox(t, db)

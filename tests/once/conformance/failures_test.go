@@ -30,7 +30,7 @@ func recovered(fn func()) (value any) {
 func TestFailure(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "handler error then redelivery runs again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "handler error then redelivery runs again", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), failing(db, errors.New("failed"))
 
 		outputs, err := deliver(ib, w.handle, delivery("e1"))
@@ -48,7 +48,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "handler error is returned unchanged", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "handler error is returned unchanged", func(t *testing.T, db *testdb.DB) {
 		want := error(&codedError{42})
 
 		_, err := deliver(newInbox(t, db), failing(db, want).handle, delivery("e1"))
@@ -62,7 +62,7 @@ func TestFailure(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "outputs that come with an error are dropped", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "outputs that come with an error are dropped", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		h := func(*message.Message) ([]*message.Message, error) {
 			return message.Messages{delivery("o1")}, errors.New("failed")
@@ -75,7 +75,7 @@ func TestFailure(t *testing.T) {
 	})
 
 	// watermill 579
-	forEachEngine(t, "panic rolls back and propagates with its value and redelivery runs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "panic rolls back and propagates with its value and redelivery runs", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		value := &codedError{42}
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
@@ -100,7 +100,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "runtime.Goexit in the handler rolls back and nacks, and redelivery runs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "runtime.Goexit in the handler rolls back and nacks, and redelivery runs", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run == 1 {
@@ -121,7 +121,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "runtime.Goexit after the commit nacks, and the redelivery is a duplicate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "runtime.Goexit after the commit nacks, and the redelivery is a duplicate", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			inbox.AfterCommit(msg.Context(), func(context.Context) { runtime.Goexit() })
@@ -140,7 +140,7 @@ func TestFailure(t *testing.T) {
 	})
 
 	// watermill 696, 467
-	forEachEngine(t, "the message keeps its own context after success, failure and panic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "the message keeps its own context after success, failure and panic", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithTxTimeout(require.Patience))
 		ctx, cancel := context.WithCancel(context.Background())
 
@@ -163,7 +163,7 @@ func TestFailure(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "a context that was cancelled before does not stop the transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a context that was cancelled before does not stop the transaction", func(t *testing.T, db *testdb.DB) {
 		msg := delivery("e1")
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
@@ -182,7 +182,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "a context that is cancelled meanwhile does not end the transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a context that is cancelled meanwhile does not end the transaction", func(t *testing.T, db *testdb.DB) {
 		msg := delivery("e1")
 		ctx, cancel := context.WithCancel(context.Background())
 
@@ -206,7 +206,7 @@ func TestFailure(t *testing.T) {
 	})
 
 	// NServiceBus 5648
-	forEachPostgres(t, "connection dropped during the handler has no effect twice", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "connection dropped during the handler has no effect twice", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 			if run > 1 {
@@ -239,7 +239,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachPostgres(t, "handler that always loses its connection fails soon", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "handler that always loses its connection fails soon", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
@@ -268,7 +268,7 @@ func TestSkip(t *testing.T) {
 		"wrapped ErrSkip": fmt.Errorf("not for us: %w", inbox.ErrSkip),
 		"joined ErrSkip":  errors.Join(errors.New("not for us"), inbox.ErrSkip),
 	} {
-		forEachEngine(t, name+" acks, records nothing and the next delivery runs", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, name+" acks, records nothing and the next delivery runs", func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 			w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 				if run == 1 {

@@ -16,7 +16,7 @@ import (
 func TestForget(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "lets the event be handled again, with new outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "lets the event be handled again, with new outputs", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			return message.Messages{delivery(map[int]string{1: "first", 2: "second"}[run])}, nil
@@ -39,7 +39,7 @@ func TestForget(t *testing.T) {
 		w.requireRuns(t, 2)
 	})
 
-	forEachEngine(t, "returns false for an unknown event, and does not affect others", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns false for an unknown event, and does not affect others", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), returning(db, delivery("o1"))
 
 		_, err := deliver(ib, w.handle, delivery("e1"))
@@ -60,7 +60,7 @@ func TestForget(t *testing.T) {
 		requireStoredOutputs(t, db, 1)
 	})
 
-	forEachEngine(t, "accepts the event that EventFromContext returns", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "accepts the event that EventFromContext returns", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.UnixMilli(1_700_000_000_000), true }))
 
 		for _, id := range append([]string{newUUID()}, oddIDs...) {
@@ -81,7 +81,7 @@ func TestForget(t *testing.T) {
 		requireRecorded(t, db, 0)
 	})
 
-	forEachEngine(t, "returns an error without an id, a consumer, or tables", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns an error without an id, a consumer, or tables", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		_, err := ib.Forget(context.Background(), inbox.Event{Consumer: billing})

@@ -32,7 +32,7 @@ func (c *told) hooks() inbox.Hooks {
 func TestHooks(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are called with the outcome of each delivery", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "are called with the outcome of each delivery", func(t *testing.T, db *testdb.DB) {
 		var calls told
 
 		ib := newInbox(t, db, inbox.WithHooks(calls.hooks()))
@@ -52,7 +52,7 @@ func TestHooks(t *testing.T) {
 		requireTold(newWorker(db).handle, "duplicate billing e1")
 	})
 
-	forEachPostgres(t, "are called for each attempt that is repeated", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "are called for each attempt that is repeated", func(t *testing.T, db *testdb.DB) {
 		var states []string
 
 		ib, w := newInbox(t, db, inbox.WithHooks(inbox.Hooks{
@@ -72,7 +72,7 @@ func TestHooks(t *testing.T) {
 		require.Equal(t, "retries", states, []string{"e1 40001", "e1 40P01"})
 	})
 
-	forEachEngine(t, "run after the transaction, without the message's cancellation", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "run after the transaction, without the message's cancellation", func(t *testing.T, db *testdb.DB) {
 		check := func(ctx context.Context) {
 			_, inTx := inbox.TxFromContext(ctx)
 			require.Equal(t, "has a transaction", inTx, false)
@@ -100,7 +100,7 @@ func TestHooks(t *testing.T) {
 		require.Equal(t, "hooks that ran", runs, 4)
 	})
 
-	forEachEngine(t, "may be missing or panic without consequences", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "may be missing or panic without consequences", func(t *testing.T, db *testdb.DB) {
 		oops := func(context.Context, inbox.Event) { panic("oops") }
 
 		for i, hooks := range []inbox.Hooks{

@@ -30,7 +30,7 @@ func identified(t testing.TB, ib *inbox.Inbox, msg *message.Message) (ev inbox.E
 func TestIdentity(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "default chains take the first that is not empty", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "default chains take the first that is not empty", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		chain := func(attribute string) []string {
 			keys := []string{"event_" + attribute}
@@ -77,7 +77,7 @@ func TestIdentity(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "in a router the consumer is the handler and the source the topic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "in a router the consumer is the handler and the source the topic", func(t *testing.T, db *testdb.DB) {
 		ib, s := db.New(t), newStation(t)
 
 		var got inbox.Event
@@ -94,7 +94,7 @@ func TestIdentity(t *testing.T) {
 	})
 
 	// watermill 184, 192, 265
-	forEachEngine(t, "a message without any id is neither handled nor recorded", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a message without any id is neither handled nor recorded", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for range 2 {
@@ -108,7 +108,7 @@ func TestIdentity(t *testing.T) {
 	})
 
 	// watermill 184, 192, 265
-	forEachEngine(t, "messages without uuid are told apart by metadata", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "messages without uuid are told apart by metadata", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for range 2 {
@@ -124,7 +124,7 @@ func TestIdentity(t *testing.T) {
 		db.RequireOnce(t, "a", "b")
 	})
 
-	forEachEngine(t, "a message without consumer is neither handled nor recorded", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a message without consumer is neither handled nor recorded", func(t *testing.T, db *testdb.DB) {
 		for _, ib := range []*inbox.Inbox{db.New(t), db.New(t, fixture.Consumer(""))} {
 			w := newWorker(db)
 
@@ -140,7 +140,7 @@ func TestIdentity(t *testing.T) {
 		return func(msg *message.Message) string { return msg.Metadata.Get(key) }
 	}
 
-	forEachEngine(t, "options replace the chains", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "options replace the chains", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, inbox.WithEventID(from("a"), from("b")), inbox.WithSource(from("s")),
 			inbox.WithEventType(from("t")), inbox.WithConsumer(from("c")))
 		msg := func(a, b string) *message.Message {
@@ -166,7 +166,7 @@ func TestIdentity(t *testing.T) {
 
 	stamp := time.UnixMilli(0x017F22E279B0).UTC()
 
-	forEachEngine(t, "time is the id's own, else WithEventTime's", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "time is the id's own, else WithEventTime's", func(t *testing.T, db *testdb.DB) {
 		told := time.Date(2020, 1, 2, 3, 4, 5, 6_000_000, time.UTC)
 		ib := newInbox(t, db, inbox.WithEventTime(func(msg *message.Message) (time.Time, bool) {
 			return told, msg.Metadata.Get("timed") != ""
@@ -182,7 +182,7 @@ func TestIdentity(t *testing.T) {
 		require.Equal(t, "ULID is timed", identified(t, ib, delivery(ulid)).Time.IsZero(), false)
 	})
 
-	forEachEngine(t, "the stored key is KeyOf the event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "the stored key is KeyOf the event", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		for _, id := range []string{uuidv7, ulid, "order-1", newUUID()} {
@@ -202,7 +202,7 @@ func TestIdentity(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "WithEventTime is part of the key to the millisecond", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "WithEventTime is part of the key to the millisecond", func(t *testing.T, db *testdb.DB) {
 		w := newWorker(db)
 		at := func(when time.Time) *inbox.Inbox {
 			return newInbox(t, db, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return when, true }))

@@ -40,7 +40,7 @@ func TestInTx(t *testing.T) {
 		}
 	}
 
-	forEachEngine(t, "writes in the handler's transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "writes in the handler's transaction", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, handle(t, db, func(ctx context.Context) error {
 			return inbox.InTx(ctx, func(tx *sql.Tx) error {
 				around, _ := inbox.TxFromContext(ctx)
@@ -52,14 +52,14 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "inside")
 	})
 
-	forEachEngine(t, "returns the function's error unchanged; if the handler returns it, everything is rolled back", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns the function's error unchanged; if the handler returns it, everything is rolled back", func(t *testing.T, db *testdb.DB) {
 		err := handle(t, db, func(ctx context.Context) error { return inbox.InTx(ctx, writing(db, "inside", failure)) })
 		require.Equal(t, "error", err, failure)
 		db.RequireOnce(t)
 		requireRecorded(t, db, 0)
 	})
 
-	forEachEngine(t, "is rolled back if the handler ignores its error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is rolled back if the handler ignores its error", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, handle(t, db, func(ctx context.Context) error {
 			require.OK(t, effectNamed(db, ctx, "before"))
 			require.ErrorIs(t, inbox.InTx(ctx, writing(db, "undone", failure)), failure)
@@ -70,7 +70,7 @@ func TestInTx(t *testing.T) {
 		requireRecorded(t, db, 1)
 	})
 
-	forEachEngine(t, "is rolled back if its function ignores an error of the database", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is rolled back if its function ignores an error of the database", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, handle(t, db, func(ctx context.Context) error {
 			err := inbox.InTx(ctx, func(tx *sql.Tx) error {
 				require.OK(t, writing(db, "undone", nil)(tx))
@@ -93,7 +93,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "undone")
 	})
 
-	forEachEngine(t, "is rolled back if the handler recovers its panic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is rolled back if the handler recovers its panic", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, handle(t, db, func(ctx context.Context) error {
 			value := recovered(func() {
 				_ = inbox.InTx(ctx, func(tx *sql.Tx) error {
@@ -108,7 +108,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "after")
 	})
 
-	forEachEngine(t, "can be nested, and each level is rolled back separately", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "can be nested, and each level is rolled back separately", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, handle(t, db, func(ctx context.Context) error {
 			err := inbox.InTx(ctx, func(tx *sql.Tx) error {
 				require.OK(t, writing(db, "outer", nil)(tx))
@@ -131,7 +131,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "outer", "inner")
 	})
 
-	forEachEngine(t, "fails the message if it cannot be rolled back, even if the handler ignores its error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "fails the message if it cannot be rolled back, even if the handler ignores its error", func(t *testing.T, db *testdb.DB) {
 		err := handle(t, db, func(ctx context.Context) error {
 			_ = inbox.InTx(ctx, func(tx *sql.Tx) error {
 				return errors.Join(execAll(tx, "ROLLBACK", "BEGIN"), writing(db, "half", nil)(tx), failure)
@@ -146,7 +146,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t)
 	})
 
-	forEachEngine(t, "continues when the message's context is cancelled", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "continues when the message's context is cancelled", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		msg := delivery("e1")
 		msg.SetContext(ctx)
@@ -160,7 +160,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "inside")
 	})
 
-	forEachEngine(t, "returns an error outside of an inbox, after the handler, and for a nil function", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns an error outside of an inbox, after the handler, and for a nil function", func(t *testing.T, db *testdb.DB) {
 		never := func(*sql.Tx) error {
 			t.Error("ran")
 

@@ -27,7 +27,7 @@ func confidential(id string) *message.Message {
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "payloads and metadata values are in no log entry and no error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "payloads and metadata values are in no log entry and no error", func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := newInbox(t, db, inbox.WithLogger(logger), inbox.WithTxTimeout(require.Patience),
 			inbox.WithHooks(inbox.Hooks{Processed: func(context.Context, inbox.Event) { panic("in a hook") }}))
@@ -112,7 +112,7 @@ func TestSecrets(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "log entries contain the event's id, escaped and shortened", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "log entries contain the event's id, escaped and shortened", func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := newInbox(t, db, inbox.WithLogger(logger))
 		hostile := "e1\n2026-01-01 level=error " + strings.Repeat("x", 100_000)

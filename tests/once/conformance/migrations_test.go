@@ -18,7 +18,7 @@ func TestMigrations(t *testing.T) {
 
 	ctx := context.Background()
 
-	forEachEngine(t, "returns what Migrate would do, and changes nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns what Migrate would do, and changes nothing", func(t *testing.T, db *testdb.DB) {
 		ib := newBare(t, db)
 		before, err := ib.Migrations(ctx)
 		require.OK(t, err)
@@ -36,7 +36,7 @@ func TestMigrations(t *testing.T) {
 		require.OK(t, ib.Ready(ctx))
 	})
 
-	forEachEngine(t, "tell which other inboxes the database has, where there are no tables", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "tell which other inboxes the database has, where there are no tables", func(t *testing.T, db *testdb.DB) {
 		other, name := db.Schema+".other", db.Schema+".other"
 		if db.Engine.Dialect != inbox.Postgres {
 			name = "other"
@@ -58,7 +58,7 @@ func TestMigrations(t *testing.T) {
 		require.Equal(t, "which name it", strings.Contains(told[0].Fields["inboxes"].(string), name), true)
 	})
 
-	forEachEngine(t, "says if tables are newer, which this version can use", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "says if tables are newer, which this version can use", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_migrations")+" (version) VALUES (1000)")
 
@@ -70,7 +70,7 @@ func TestMigrations(t *testing.T) {
 		requireWorks(t, db, ib, "e1")
 	})
 
-	forEachEngine(t, "says how old the tables are, even if one is missing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "says how old the tables are, even if one is missing", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		db.Exec(t, "DROP TABLE "+db.Table("inbox_upkeep"))
 

@@ -33,7 +33,7 @@ var errPart = errors.New("line is not valid")
 // metabase 77562, odoo 71395
 func TestPartsOfAHandlerThatFail(t *testing.T) {
 	t.Parallel()
-	forEachPostgres(t, "leave no lock behind, however many there are", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "leave no lock behind, however many there are", func(t *testing.T, db *testdb.DB) {
 		parts := 200 // one lock each would show
 		if running.All() {
 			parts = 20_000
@@ -75,7 +75,7 @@ func TestPartsOfAHandlerThatFail(t *testing.T) {
 // soleur 3365
 func TestTablesOnAHostThatServesThemToEverybody(t *testing.T) {
 	t.Parallel()
-	forEachPostgres(t, "with row-level security are only open to their owner, and to roles with a policy", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "with row-level security are only open to their owner, and to roles with a policy", func(t *testing.T, db *testdb.DB) {
 		anon := db.Schema + "_anon"
 		db.Exec(t, "CREATE ROLE "+anon+" LOGIN")
 		t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+anon+"; DROP ROLE "+anon) })
@@ -124,7 +124,7 @@ func TestTablesHaveAPrimaryKey(t *testing.T) {
 // spicedb 2227
 func TestMigrationsThatTakeLongerThanTheRoleMayWait(t *testing.T) {
 	t.Parallel()
-	forEachPostgres(t, "get done all the same", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "get done all the same", func(t *testing.T, db *testdb.DB) {
 		hasty := db.Hasty(t)
 
 		tx, err := db.BeginTx(t.Context(), nil)

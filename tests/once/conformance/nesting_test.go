@@ -14,7 +14,7 @@ import (
 func TestNesting(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "the same inbox twice passes through to one transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "the same inbox twice passes through to one transaction", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), failing(db, errors.New("failed"))
 		twice := ib.Middleware(ib.Middleware(w.handle))
 
@@ -32,7 +32,7 @@ func TestNesting(t *testing.T) {
 		requireRecorded(t, db, 1)
 	})
 
-	forEachEngine(t, "a copy of the message in between is an error and not a deadlock", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a copy of the message in between is an error and not a deadlock", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		copying := func(msg *message.Message) ([]*message.Message, error) {
 			return ib.Middleware(w.handle)(msg.CopyWithContext())
@@ -46,7 +46,7 @@ func TestNesting(t *testing.T) {
 
 	// The inboxes are in two databases. The inner one has its own records and transactions, whatever the outer one
 	// does.
-	forEachEngine(t, "two different inboxes each keep their own record", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two different inboxes each keep their own record", func(t *testing.T, db *testdb.DB) {
 		inner := testdb.OpenWithEffects(t, db.Engine)
 
 		innerWorker := newWorker(inner)
@@ -71,7 +71,7 @@ func TestNesting(t *testing.T) {
 		requireRecorded(t, inner, 1)
 	})
 
-	forEachEngine(t, "two values of one inbox, and one inside of another inbox's, pass through as well", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "two values of one inbox, and one inside of another inbox's, pass through as well", func(t *testing.T, db *testdb.DB) {
 		other := testdb.Open(t, db.Engine)
 		w := newWorker(db)
 		again := newInbox(t, db).Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -97,7 +97,7 @@ func TestNesting(t *testing.T) {
 		requireRecorded(t, other, 1)
 	})
 
-	forEachPostgres(t, "another event within a handler has a transaction of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "another event within a handler has a transaction of its own", func(t *testing.T, db *testdb.DB) {
 		ib, inner := newInbox(t, db), newWorker(db)
 		failure := errors.New("failed")
 

@@ -44,7 +44,7 @@ func TestOddIDs(t *testing.T) {
 	}
 
 	for part, way := range ways {
-		forEachEngine(t, "each odd "+part+" identifies its own event, and its duplicates", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "each odd "+part+" identifies its own event, and its duplicates", func(t *testing.T, db *testdb.DB) {
 			ib := newInbox(t, db, inbox.WithConsumer(func(msg *message.Message) string { return msg.Metadata.Get("consumer") }))
 
 			for range 2 {
@@ -72,7 +72,7 @@ func TestOddIDs(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "an odd type does not matter", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "an odd type does not matter", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for i, odd := range oddIDs {
@@ -89,7 +89,7 @@ func TestOddIDs(t *testing.T) {
 		requirePrintable(t, db)
 	})
 
-	forEachEngine(t, "consumer, source and id are kept apart", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "consumer, source and id are kept apart", func(t *testing.T, db *testdb.DB) {
 		w := newWorker(db)
 
 		for _, parts := range [][3]string{{"a", "b", "c"}, {"ab", "", "c"}, {"a", "bc", "d"}, {"a", "", "bc"}, {"abc", "", "d"}, {"a", "b\x00", "c"}, {"a", "b", "\x00c"}} {
@@ -106,7 +106,7 @@ func TestOddIDs(t *testing.T) {
 		w.requireRuns(t, 7)
 	})
 
-	forEachEngine(t, "outputs of odd events are their own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "outputs of odd events are their own", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		for range 2 {

@@ -45,7 +45,7 @@ func TestOptions(t *testing.T) {
 		{[]string{"WithTable"}, []inbox.Option{inbox.WithTable("")}},
 	}
 
-	forEachEngine(t, "with invalid values are errors of New and Schema that name the option", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "with invalid values are errors of New and Schema that name the option", func(t *testing.T, db *testdb.DB) {
 		for _, c := range bad {
 			ib, err := inbox.New(db.DB, db.Engine.Dialect, c.opts...)
 			require.ErrorNames(t, err, append(c.names, "inbox")...)
@@ -57,7 +57,7 @@ func TestOptions(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "nil db and unknown dialects are errors", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "nil db and unknown dialects are errors", func(t *testing.T, db *testdb.DB) {
 		_, err := inbox.New(nil, db.Engine.Dialect)
 		require.ErrorNames(t, err, "db", "nil")
 
@@ -70,7 +70,7 @@ func TestOptions(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "given twice have the last value, which the caller cannot change later", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "given twice have the last value, which the caller cannot change later", func(t *testing.T, db *testdb.DB) {
 		fns := []func(*message.Message) string{text}
 		txOptions := &sql.TxOptions{}
 		ib := newInbox(t, db, fixture.Consumer("first"), inbox.WithEventID(fns...), inbox.WithTxOptions(txOptions), fixture.Consumer("last"))
@@ -85,7 +85,7 @@ func TestOptions(t *testing.T) {
 		require.OK(t, err)
 	})
 
-	forEachPostgres(t, "WithTxOptions sets the isolation level that the handler runs at", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "WithTxOptions sets the isolation level that the handler runs at", func(t *testing.T, db *testdb.DB) {
 		for level, want := range map[sql.IsolationLevel]string{
 			sql.LevelReadCommitted: "read committed", sql.LevelRepeatableRead: "repeatable read", sql.LevelSerializable: "serializable",
 		} {
@@ -125,7 +125,7 @@ func TestConnections(t *testing.T) {
 		" unprepared":                 {inbox.WithoutPreparedStatements()},
 		" unprepared, with a timeout": {inbox.WithoutPreparedStatements(), inbox.WithTxTimeout(require.Patience)},
 	} {
-		forEachEngine(t, "one connection is enough"+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "one connection is enough"+name, func(t *testing.T, db *testdb.DB) {
 			db.SetMaxOpenConns(1)
 
 			bare := newBare(t, db, opts...) // the first message finds no tables
@@ -151,7 +151,7 @@ func TestConnections(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "unprepared sends no PREPARE", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "unprepared sends no PREPARE", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, interpolating(db))
 		ib := newInbox(t, db, inbox.WithoutPreparedStatements())
 		requireWorks(t, db, ib, "e1")
@@ -185,7 +185,7 @@ func TestConnections(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "prepared statements are prepared once for each connection", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "prepared statements are prepared once for each connection", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, interpolating(db))
 		db.SetMaxOpenConns(1)
 		ib := newInbox(t, db)
@@ -203,7 +203,7 @@ func TestConnections(t *testing.T) {
 		require.Equal(t, "prepared later", spy.preparations()-before, 0)
 	})
 
-	forEachEngine(t, "16 workers on 2 connections do not deadlock", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "16 workers on 2 connections do not deadlock", func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(2)
 		ib, w := newInbox(t, db), newWorker(db)
 

@@ -79,7 +79,7 @@ func newOutbox(t testing.TB, db *testdb.DB, topic string) (table string, publish
 func TestOutbox(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "publishes to the handler's topic within the transaction and returns none", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "publishes to the handler's topic within the transaction and returns none", func(t *testing.T, db *testdb.DB) {
 		table, publisher := newOutbox(t, db, "invoices")
 		count := func() int { return db.Int(t, "SELECT count(*) FROM "+table+" WHERE uuid IN ('o1', 'o2')") }
 		ib, s, w := db.New(t, inbox.WithOutbox(publisher)), newStation(t), returning(db, delivery("o1"), delivery("o2"))
@@ -98,7 +98,7 @@ func TestOutbox(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "is only called if there are outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is only called if there are outputs", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { panic("asked") }))
 
 		for range 2 {
@@ -107,7 +107,7 @@ func TestOutbox(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "that fails rolls everything back and redelivery runs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "that fails rolls everything back and redelivery runs", func(t *testing.T, db *testdb.DB) {
 		table, publisher := newOutbox(t, db, "invoices")
 		attempts := 0
 		failing := func(tx *sql.Tx) (message.Publisher, error) {
@@ -148,7 +148,7 @@ func TestOutbox(t *testing.T) {
 		require.Equal(t, "messages in the outbox", db.Int(t, "SELECT count(*) FROM "+table), 1)
 	})
 
-	forEachEngine(t, "does not affect outputs that were stored before: they are still returned", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "does not affect outputs that were stored before: they are still returned", func(t *testing.T, db *testdb.DB) {
 		_, publisher := newOutbox(t, db, "invoices")
 		w := returning(db, delivery("o1"))
 
@@ -161,7 +161,7 @@ func TestOutbox(t *testing.T) {
 		w.requireRuns(t, 1)
 	})
 
-	forEachEngine(t, "needs a publish topic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "needs a publish topic", func(t *testing.T, db *testdb.DB) {
 		_, publisher := newOutbox(t, db, "invoices")
 
 		_, err := deliver(newInbox(t, db, inbox.WithOutbox(publisher)), returning(db, delivery("o1")).handle, delivery("e1"))

@@ -52,7 +52,7 @@ func TestOutputs(t *testing.T) {
 		{UUID: "large", Metadata: message.Metadata{"a": strings.Repeat("ü", 1<<16)}, Payload: []byte(strings.Repeat("\x00\\'\"", 1<<18))},
 	}
 
-	forEachEngine(t, "are replayed byte for byte in order and the handler is not run", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "are replayed byte for byte in order and the handler is not run", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), returning(db, odd...)
 
 		for range 4 {
@@ -67,7 +67,7 @@ func TestOutputs(t *testing.T) {
 
 	for mode, opts := range map[string][]inbox.Option{"": nil, " in a batch": {inbox.WithBatching(10)}} {
 		// On SQLite, nobody can write while a transaction of the inbox reads.
-		forEachPostgres(t, "are new if the event is purged between any two statements of its duplicate"+mode, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Postgres, "are new if the event is purged between any two statements of its duplicate"+mode, func(t *testing.T, db *testdb.DB) {
 			watched, spy := spied(t, db)
 			ib, purging := newInbox(t, watched, opts...), newInbox(t, db)
 			handle := ib.Middleware(returning(watched, delivery("output")).handle)
@@ -102,7 +102,7 @@ func TestOutputs(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "are kept separately for each event and consumer", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "are kept separately for each event and consumer", func(t *testing.T, db *testdb.DB) {
 		of := func(name string) message.HandlerFunc {
 			return func(msg *message.Message) ([]*message.Message, error) {
 				return message.Messages{delivery(name + msg.UUID)}, nil
@@ -121,7 +121,7 @@ func TestOutputs(t *testing.T) {
 	})
 
 	// MassTransit 3791, 4990
-	forEachEngine(t, "whose publishing fails after the commit are published once, by the redelivery", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "whose publishing fails after the commit are published once, by the redelivery", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		w.then = func(int, *message.Message) ([]*message.Message, error) {
 			return message.Messages{message.NewMessage(newUUID(), []byte("1")), message.NewMessage(newUUID(), []byte("2"))}, nil
@@ -149,7 +149,7 @@ func TestOutputs(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "are also returned to concurrent duplicates", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "are also returned to concurrent duplicates", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
 		ib, first := newInbox(t, db), newGate(db)
 		wait := first.then
@@ -176,7 +176,7 @@ func TestOutputs(t *testing.T) {
 		first.requireRuns(t, 1)
 	})
 
-	forEachEngine(t, "that contain nil are an error, and a redelivery runs the handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "that contain nil are an error, and a redelivery runs the handler", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run == 1 {
@@ -197,7 +197,7 @@ func TestOutputs(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "that are an empty list store nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "that are an empty list store nothing", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), returning(db, message.Messages{}...)
 
 		for range 2 {
@@ -210,7 +210,7 @@ func TestOutputs(t *testing.T) {
 	})
 
 	for name, opts := range map[string][]inbox.Option{"": nil, " with WithTxTimeout": {inbox.WithTxTimeout(require.Patience)}} {
-		forEachEngine(t, "of a passthrough handler are the incoming message"+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "of a passthrough handler are the incoming message"+name, func(t *testing.T, db *testdb.DB) {
 			ib, s := db.New(t, opts...), newStation(t)
 			publisher := &flaky{Publisher: s.pubsub, failures: 1, err: errors.New("broker is away")}
 			s.AddMiddleware(ib.Middleware)
@@ -229,7 +229,7 @@ func TestOutputs(t *testing.T) {
 			require.Equal(t, "payload", string(out()[0].Payload), "payload of e1")
 		})
 
-		forEachEngine(t, "made with the handler's context can be published after it"+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "made with the handler's context can be published after it"+name, func(t *testing.T, db *testdb.DB) {
 			type key struct{}
 
 			msg := delivery("e1")

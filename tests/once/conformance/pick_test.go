@@ -16,7 +16,7 @@ import (
 func TestPick(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "uses the inbox that was chosen, which handles the event once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "uses the inbox that was chosen, which handles the event once", func(t *testing.T, db *testdb.DB) {
 		one := newInbox(t, db)
 		other := newInbox(t, db, inbox.WithTable(db.Schema+".other"))
 		w := newWorker(db)
@@ -42,7 +42,7 @@ func TestPick(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "does not keep an inbox in memory that is no longer used", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "does not keep an inbox in memory that is no longer used", func(t *testing.T, db *testdb.DB) {
 		current := newInbox(t, db)
 		gone := weak.Make(current)
 		handler := inbox.Pick(func(*message.Message) (*inbox.Inbox, error) { return current, nil })(newWorker(db).handle)

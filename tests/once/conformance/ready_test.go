@@ -18,7 +18,7 @@ func TestReady(t *testing.T) {
 
 	ctx := context.Background()
 
-	forEachEngine(t, "returns an error until the tables exist, and writes nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "returns an error until the tables exist, and writes nothing", func(t *testing.T, db *testdb.DB) {
 		ib := newBare(t, db)
 		require.ErrorIs(t, ib.Ready(ctx), inbox.ErrNotMigrated)
 		require.OK(t, ib.Migrate(ctx))
@@ -43,7 +43,7 @@ func TestReady(t *testing.T) {
 		require.ErrorNames(t, newBare(t, db).Ready(ctx), db.Schema, "not ready")
 	})
 
-	forEachPostgres(t, "returns an error if the role may not write", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "returns an error if the role may not write", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, newBare(t, db).Migrate(ctx))
 		db.SetMaxOpenConns(1)
 
@@ -57,7 +57,7 @@ func TestReady(t *testing.T) {
 	})
 
 	// SQLite has one writer at a time. This may be a handler that runs for minutes.
-	forEachEngine(t, "does not wait for writers, and neither does Subscribe", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "does not wait for writers, and neither does Subscribe", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		tx, err := db.BeginTx(ctx, nil)
@@ -80,7 +80,7 @@ func TestReady(t *testing.T) {
 		require.OK(t, sub.Close())
 	})
 
-	forEachEngine(t, "waits for a connection until its context ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "waits for a connection until its context ends", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		db.SetMaxOpenConns(1)
 

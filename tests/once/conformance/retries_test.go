@@ -38,7 +38,7 @@ func sqlState(err error) string {
 func TestRetries(t *testing.T) {
 	t.Parallel()
 
-	forEachPostgres(t, "after a serialization failure in the handler, the attempt is repeated in a new transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "after a serialization failure in the handler, the attempt is repeated in a new transaction", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("counter")+" AS SELECT 0 AS n")
 
 		var retried atomic.Int32
@@ -66,7 +66,7 @@ func TestRetries(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachPostgres(t, "after a deadlock of two handlers, one of them is repeated", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "after a deadlock of two handlers, one of them is repeated", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("accounts")+" AS SELECT id, 0 AS n FROM unnest(ARRAY['a', 'b']) AS id")
 
 		var (
@@ -114,7 +114,7 @@ func TestRetries(t *testing.T) {
 		}
 	})
 
-	forEachPostgres(t, "after a serialization failure at the commit, the attempt is repeated", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "after a serialization failure at the commit, the attempt is repeated", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable}))
 
 		var (
@@ -162,7 +162,7 @@ func TestRetries(t *testing.T) {
 	})
 
 	for _, state := range []string{"40001", "40P01"} {
-		forEachPostgres(t, "retries of "+state+" are bounded", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Postgres, "retries of "+state+" are bounded", func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 
 			var last error
@@ -185,7 +185,7 @@ func TestRetries(t *testing.T) {
 	}
 
 	for _, state := range []string{"23505", "08P01"} { // a duplicate key, and a statement with too few parameters
-		forEachPostgres(t, "after "+state+", the attempt is not repeated", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Postgres, "after "+state+", the attempt is not repeated", func(t *testing.T, db *testdb.DB) {
 			w := newWorker(db)
 			w.then = func(_ int, msg *message.Message) ([]*message.Message, error) { return nil, raise(msg, state) }
 
@@ -196,7 +196,7 @@ func TestRetries(t *testing.T) {
 	}
 
 	// MassTransit 4299, 6006
-	forEachPostgres(t, "no transaction is open between attempts, and a delivery counts as one failure", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "no transaction is open between attempts, and a delivery counts as one failure", func(t *testing.T, db *testdb.DB) {
 		var inUse, failed atomic.Int32
 
 		ib := newInbox(t, db, inbox.WithHooks(inbox.Hooks{
@@ -210,7 +210,7 @@ func TestRetries(t *testing.T) {
 		require.Equal(t, "failures told", failed.Load(), 1)
 	})
 
-	forEachPostgres(t, "AfterCommit functions and outputs of a repeated attempt are dropped", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "AfterCommit functions and outputs of a repeated attempt are dropped", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		var ran []int

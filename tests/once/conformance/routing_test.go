@@ -19,7 +19,7 @@ import (
 func TestRouter(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "redelivers after an error and a panic until the event is handled once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "redelivers after an error and a panic until the event is handled once", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			switch run {
@@ -45,7 +45,7 @@ func TestRouter(t *testing.T) {
 	})
 
 	// watermill 579
-	forEachEngine(t, "Recoverer and Retry around the inbox see each attempt in a transaction of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "Recoverer and Retry around the inbox see each attempt in a transaction of its own", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		w.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run < 3 {
@@ -64,7 +64,7 @@ func TestRouter(t *testing.T) {
 	})
 
 	// watermill 568, 669
-	forEachEngine(t, "Close during a handler lets it commit", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "Close during a handler lets it commit", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		entered, cancelled := make(chan struct{}), make(chan struct{})
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -103,7 +103,7 @@ func TestRouter(t *testing.T) {
 			s.AddMiddleware(ib.Middleware)
 		},
 	} {
-		forEachEngine(t, "added to "+name+" handles once", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "added to "+name+" handles once", func(t *testing.T, db *testdb.DB) {
 			var calls told
 
 			ib, s, w := db.New(t, inbox.WithHooks(calls.hooks())), newStation(t), returning(db, delivery("o1"))
@@ -124,7 +124,7 @@ func TestRouter(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "a message whose context comes from another handler is an event of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a message whose context comes from another handler is an event of its own", func(t *testing.T, db *testdb.DB) {
 		ib, s := db.New(t), newStationWith(t, preservingContext)
 		s.AddMiddleware(ib.Middleware)
 		s.AddHandler("first", "a", s.pubsub, "b", s.pubsub, func(msg *message.Message) ([]*message.Message, error) {
@@ -150,7 +150,7 @@ func TestRouter(t *testing.T) {
 		requireRecorded(t, db, 2)
 	})
 
-	forEachEngine(t, "a message published from within a handler to one without an inbox takes no transaction along", func(
+	testdb.ForEach(t, testdb.All, "a message published from within a handler to one without an inbox takes no transaction along", func(
 		t *testing.T, db *testdb.DB,
 	) {
 		ib, s := db.New(t), newStationWith(t, preservingContext)
@@ -170,7 +170,7 @@ func TestRouter(t *testing.T) {
 		requireRecorded(t, db, 1)
 	})
 
-	forEachPostgres(t, "a message published from within a handler has a transaction of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "a message published from within a handler has a transaction of its own", func(t *testing.T, db *testdb.DB) {
 		ib, s := db.New(t), newStationWith(t, preservingContext)
 		s.AddMiddleware(ib.Middleware)
 		s.AddConsumerHandler("first", "a", s.pubsub, func(msg *message.Message) error {
@@ -198,7 +198,7 @@ func TestCompletedMessages(t *testing.T) {
 	t.Parallel()
 
 	for name, settle := range map[string]func(*message.Message) bool{"acked": (*message.Message).Ack, "nacked": (*message.Message).Nack} {
-		forEachEngine(t, "a message that was "+name+" before is not handled", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "a message that was "+name+" before is not handled", func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 			msg := delivery("e1")
 			settle(msg)
@@ -214,7 +214,7 @@ func TestCompletedMessages(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "InstantAck outside causes ErrAlreadyAcked", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "InstantAck outside causes ErrAlreadyAcked", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		_, err := middleware.InstantAck(ib.Middleware(w.handle))(delivery("e1"))
@@ -222,7 +222,7 @@ func TestCompletedMessages(t *testing.T) {
 		w.requireRuns(t, 0)
 	})
 
-	forEachEngine(t, "the middleware itself neither acks nor nacks", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "the middleware itself neither acks nor nacks", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		for _, h := range []message.HandlerFunc{failing(db, errors.New("failed")).handle, newWorker(db).handle, newWorker(db).handle} {

@@ -73,7 +73,7 @@ func TestMigrate(t *testing.T) {
 	t.Parallel()
 
 	for name, opts := range map[string][]inbox.Option{"prepared": nil, "unprepared": {inbox.WithoutPreparedStatements()}} {
-		forEachEngine(t, "missing tables are ErrNotMigrated until the same inbox migrates, "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "missing tables are ErrNotMigrated until the same inbox migrates, "+name, func(t *testing.T, db *testdb.DB) {
 			ib, w := newBare(t, db, opts...), newWorker(db)
 
 			for range 2 {
@@ -88,7 +88,7 @@ func TestMigrate(t *testing.T) {
 			requireWorks(t, db, ib, "e1")
 		})
 
-		forEachEngine(t, "tables of an older version are ErrNotMigrated and are brought up to date, "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "tables of an older version are ErrNotMigrated and are brought up to date, "+name, func(t *testing.T, db *testdb.DB) {
 			ib := newInbox(t, db, opts...)
 			requireWorks(t, db, ib, "e0")
 
@@ -112,7 +112,7 @@ func TestMigrate(t *testing.T) {
 	}
 
 	for _, dropped := range []string{"inbox", "inbox_outputs", "inbox_migrations"} {
-		forEachEngine(t, "makes "+dropped+" again after it was dropped", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "makes "+dropped+" again after it was dropped", func(t *testing.T, db *testdb.DB) {
 			ib := newInbox(t, db)
 			db.Exec(t, "DROP TABLE "+db.Table(dropped))
 			require.OK(t, ib.Migrate(t.Context()))
@@ -120,7 +120,7 @@ func TestMigrate(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "restores fingerprints after they were dropped", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "restores fingerprints after they were dropped", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
 		switch db.Engine.Dialect {
@@ -137,7 +137,7 @@ func TestMigrate(t *testing.T) {
 		requireWorks(t, db, ib, "e1")
 	})
 
-	forEachEngine(t, "changes nothing the second time", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "changes nothing the second time", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		requireWorks(t, db, ib, "e1")
 
@@ -153,7 +153,7 @@ func TestMigrate(t *testing.T) {
 		requireStoredOutputs(t, db, 1)
 	})
 
-	forEachEngine(t, "succeeds for eight callers at once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "succeeds for eight callers at once", func(t *testing.T, db *testdb.DB) {
 		var (
 			callers sync.WaitGroup
 			errs    [8]error
@@ -205,7 +205,7 @@ func TestMigrate(t *testing.T) {
 		require.OK(t, require.Await(t, "a migration that has nothing to do", migrate()))
 	})
 
-	forEachPostgres(t, "creates the schema, even with eight callers at once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "creates the schema, even with eight callers at once", func(t *testing.T, db *testdb.DB) {
 		schema := db.Schema + "_New"
 		t.Cleanup(func() { db.Exec(t, `DROP SCHEMA "`+schema+`" CASCADE`) })
 
@@ -228,7 +228,7 @@ func TestMigrate(t *testing.T) {
 		require.Equal(t, "events", db.Int(t, `SELECT count(*) FROM "`+schema+`"."Inbox0"`), 1)
 	})
 
-	forEachPostgres(t, "needs no CREATE privilege if there is nothing to do", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "needs no CREATE privilege if there is nothing to do", func(t *testing.T, db *testdb.DB) {
 		newInbox(t, db)
 
 		role := db.Schema + "_role"
@@ -262,7 +262,7 @@ func TestMigrate(t *testing.T) {
 		"no key": `"key" text, ` + " received_at text, processed_at text, consumer text NOT NULL, source text NOT NULL, " +
 			"event_id text NOT NULL, event_type text NOT NULL",
 	} {
-		forEachEngine(t, "refuses a table of that name that is not an inbox's, with "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.All, "refuses a table of that name that is not an inbox's, with "+name, func(t *testing.T, db *testdb.DB) {
 			db.Exec(t, "CREATE TABLE "+db.Table("inbox")+" ("+columns+")")
 
 			before := tables(t, db)
@@ -279,7 +279,7 @@ func TestMigrate(t *testing.T) {
 		})
 	}
 
-	forEachEngine(t, "stops when its context ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "stops when its context ends", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		require.ErrorIs(t, newBare(t, db).Migrate(ctx), context.Canceled)
@@ -290,7 +290,7 @@ func TestMigrate(t *testing.T) {
 func TestSchema(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "creates the same tables as Migrate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "creates the same tables as Migrate", func(t *testing.T, db *testdb.DB) {
 		ddl, err := inbox.Schema(db.Engine.Dialect, inbox.WithTable(db.Inbox()))
 		require.OK(t, err)
 
@@ -317,7 +317,7 @@ func TestSchema(t *testing.T) {
 		require.Equal(t, "tables", tables(t, other), byHand)
 	})
 
-	forEachPostgres(t, "creates the schema too", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "creates the schema too", func(t *testing.T, db *testdb.DB) {
 		table := db.Schema + "_new.inbox"
 		t.Cleanup(func() { db.Exec(t, "DROP SCHEMA "+db.Schema+"_new CASCADE") })
 
@@ -327,7 +327,7 @@ func TestSchema(t *testing.T) {
 		requireWorks(t, db, newBare(t, db, inbox.WithTable(table)), "e1")
 	})
 
-	forEachPostgres(t, "an empty search_path does not matter", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "an empty search_path does not matter", func(t *testing.T, db *testdb.DB) {
 		pathless := reopen(t, db, db.DSN+"&options=-c%20search_path%3D")
 
 		var path string

@@ -37,7 +37,7 @@ func toldOf(t testing.TB, s inbox.Step) string {
 func TestTimed(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "is called with the steps of each attempt, after its transaction", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is called with the steps of each attempt, after its transaction", func(t *testing.T, db *testdb.DB) {
 		type key struct{}
 
 		var steps []string
@@ -70,7 +70,7 @@ func TestTimed(t *testing.T) {
 		requireTold(newWorker(db).handle, "e1", "claim e1") // a duplicate
 	})
 
-	forEachEngine(t, "measures how long each step takes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "measures how long each step takes", func(t *testing.T, db *testdb.DB) {
 		const pause = 20 * time.Millisecond
 
 		took := make(map[inbox.StepName]time.Duration)
@@ -94,7 +94,7 @@ func TestTimed(t *testing.T) {
 func TestHooksGivenTwice(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are both called, even if the first one panics", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "are both called, even if the first one panics", func(t *testing.T, db *testdb.DB) {
 		var calls []string
 
 		note := func(what string) func(context.Context, inbox.Event) {

@@ -17,7 +17,7 @@ func TestSwallowedSQLError(t *testing.T) {
 
 	for name, outputs := range map[string][]*message.Message{"without": nil, "with": {delivery("o1")}} {
 		// PostgreSQL answers the COMMIT of an aborted transaction with ROLLBACK, and without an error.
-		forEachPostgres(t, "fails the message "+name+" outputs and redelivery runs", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Postgres, "fails the message "+name+" outputs and redelivery runs", func(t *testing.T, db *testdb.DB) {
 			ib, w := newInbox(t, db), newWorker(db)
 			w.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 				if run == 1 {
@@ -42,7 +42,7 @@ func TestSwallowedSQLError(t *testing.T) {
 	}
 
 	// camel 24710, spring-integration 3609
-	forEachEngine(t, "a duplicate key that is caught around InTx leaves the transaction usable", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "a duplicate key that is caught around InTx leaves the transaction usable", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("customers")+" (id varchar(10) PRIMARY KEY)")
 
 		ib := newInbox(t, db)

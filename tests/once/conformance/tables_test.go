@@ -24,7 +24,7 @@ var goodTables = []string{"a", "_", "_1", "A", "Inbox", "in_box2", "select", "ta
 func TestTableNames(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "that are no plain identifiers are refused by New and Schema", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "that are no plain identifiers are refused by New and Schema", func(t *testing.T, db *testdb.DB) {
 		for _, name := range badTables {
 			_, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(name))
 			_, schemaErr := inbox.Schema(db.Engine.Dialect, inbox.WithTable(name))
@@ -51,7 +51,7 @@ func TestTableNames(t *testing.T) {
 		db.RequireOnce(t) // fails if the table was dropped
 	})
 
-	forEachEngine(t, "may be reserved words, and as long as the engine allows", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "may be reserved words, and as long as the engine allows", func(t *testing.T, db *testdb.DB) {
 		for _, name := range goodTables {
 			if name == "A" && db.Engine.Dialect == inbox.SQLite {
 				continue // there, it is the same as "a"
@@ -63,7 +63,7 @@ func TestTableNames(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "keep two inboxes in one schema apart", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "keep two inboxes in one schema apart", func(t *testing.T, db *testdb.DB) {
 		names := []string{"inbox", "inbox2", "inbox_", "inbox_output", "outputs", "_outputs2", strings.Repeat("a", 49), strings.Repeat("a", 50)}
 
 		var all []*inbox.Inbox
@@ -95,7 +95,7 @@ func TestTableNames(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "without a schema use the engine's default", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "without a schema use the engine's default", func(t *testing.T, db *testdb.DB) {
 		ddl, err := inbox.Schema(db.Engine.Dialect, inbox.WithTable("mine"))
 		require.OK(t, err)
 

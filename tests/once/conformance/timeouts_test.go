@@ -41,7 +41,7 @@ func TestTxTimeout(t *testing.T) {
 	}
 
 	for name, outputs := range map[string][]*message.Message{"without": nil, "with": {delivery("o1")}} {
-		forEachEngine(t, "rolls back a handler "+name+" outputs that takes longer, says so, and redelivery runs",
+		testdb.ForEach(t, testdb.All, "rolls back a handler "+name+" outputs that takes longer, says so, and redelivery runs",
 			func(t *testing.T, db *testdb.DB) {
 				ib := newInbox(t, db, inbox.WithTxTimeout(short))
 
@@ -60,7 +60,7 @@ func TestTxTimeout(t *testing.T) {
 			})
 	}
 
-	forEachEngine(t, "is named in the error of a handler that returns before the transaction's timer fires", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "is named in the error of a handler that returns before the transaction's timer fires", func(t *testing.T, db *testdb.DB) {
 		_, err := deliver(newInbox(t, db, inbox.WithTxTimeout(short)), func(msg *message.Message) ([]*message.Message, error) {
 			deadline, _ := msg.Context().Deadline()
 			time.Sleep(time.Until(deadline) - 20*time.Millisecond)
@@ -73,7 +73,7 @@ func TestTxTimeout(t *testing.T) {
 		require.ErrorNames(t, err, "WithTxTimeout")
 	})
 
-	forEachEngine(t, "ends a statement that is running", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "ends a statement that is running", func(t *testing.T, db *testdb.DB) {
 		query := "SELECT pg_sleep(60)"
 		if db.Engine.Dialect == inbox.SQLite {
 			query = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
@@ -99,7 +99,7 @@ func TestTxTimeout(t *testing.T) {
 	})
 
 	// As in InTx without the middleware.
-	forEachPostgres(t, "ends a statement whose own context has no deadline, and says so", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "ends a statement whose own context has no deadline, and says so", func(t *testing.T, db *testdb.DB) {
 		done := deliverAsync(newInbox(t, db, inbox.WithTxTimeout(short)), func(msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
 			_, err := tx.ExecContext(context.WithoutCancel(msg.Context()), "SELECT pg_sleep(300)")
@@ -110,7 +110,7 @@ func TestTxTimeout(t *testing.T) {
 		requireIdle(t, db)
 	})
 
-	forEachEngine(t, "tells if the pool had no connection", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "tells if the pool had no connection", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithTxTimeout(short))
 		db.SetMaxOpenConns(1)
 
@@ -123,7 +123,7 @@ func TestTxTimeout(t *testing.T) {
 	})
 
 	// The context of InTx without the middleware has no deadline either.
-	forEachEngine(t, "gives the connection back to a handler that waits for another one of a full pool", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "gives the connection back to a handler that waits for another one of a full pool", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithTxTimeout(short))
 		db.SetMaxOpenConns(1)
 
@@ -133,7 +133,7 @@ func TestTxTimeout(t *testing.T) {
 		require.ErrorIs(t, require.Await(t, "the handler", done).err, context.DeadlineExceeded)
 	})
 
-	forEachPostgres(t, "ends the wait of a claim", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "ends the wait of a claim", func(t *testing.T, db *testdb.DB) {
 		first, second := newGate(db), newWorker(db)
 
 		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
@@ -150,7 +150,7 @@ func TestTxTimeout(t *testing.T) {
 		second.requireRuns(t, 0)
 	})
 
-	forEachEngine(t, "does not affect a handler that is fast enough", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "does not affect a handler that is fast enough", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db, inbox.WithTxTimeout(require.Patience)), newWorker(db)
 
 		for range 2 {
@@ -165,7 +165,7 @@ func TestTxTimeout(t *testing.T) {
 func TestLockTimeoutOfTheConnection(t *testing.T) {
 	t.Parallel()
 
-	forEachPostgres(t, "turns the wait for a concurrent duplicate into ErrInFlight", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "turns the wait for a concurrent duplicate into ErrInFlight", func(t *testing.T, db *testdb.DB) {
 		first, second := newGate(db), newWorker(db)
 		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
 		require.Await(t, "the first handler", first.entered)

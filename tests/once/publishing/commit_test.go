@@ -12,12 +12,13 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestCommit(t *testing.T) {
 	t.Parallel()
 
-	onEachDialect(t, "messages go out after the commit, in order, and not again for a duplicate", func(t *testing.T, s *service) {
+	testdb.ForEach(t, testdb.All, "messages go out after the commit, in order, and not again for a duplicate", withService(func(t *testing.T, s *service) {
 		commands, err := s.Inbox.Publisher("commands", s.broker)
 		require.OK(t, err)
 
@@ -44,7 +45,7 @@ func TestCommit(t *testing.T) {
 		require.Equal(t, "rows of outputs, since no router acks the returned message", s.Count(t, "inbox_outputs"), 1)
 		s.Log.RequireWarnings(t)
 		require.Equal(t, "metadata", s.broker.messages[3].Metadata.Get("k\x00"), "\xff")
-	})
+	}))
 
 	onOneDialect(t, "an attempt that fails, panics or skips publishes nothing", func(t *testing.T, s *service) {
 		require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return errors.Join(s.publish(ctx, "failed"), errFailed) }), errFailed)

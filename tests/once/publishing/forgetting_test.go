@@ -57,14 +57,14 @@ func TestADuplicatePublishesNothing(t *testing.T) {
 		require.Equal(t, "rows after Close", s.Count(t, "inbox_outputs"), 0)
 	})
 
-	onEachDialect(t, "in another process, without Run", func(t *testing.T, s *service) {
+	testdb.ForEach(t, testdb.All, "in another process, without Run", withService(func(t *testing.T, s *service) {
 		s.finish(t, s.route(t, s.broker, s.publishAndReturn), "e1")
 		s.awaitForgotten(t)
 
 		other := newService(t, s.DB)
 		other.finish(t, other.route(t, other.broker, other.publishAndReturn), "e1")
 		other.broker.require(t)
-	})
+	}))
 
 	for _, m := range modes {
 		onOneDialect(t, m.name, func(t *testing.T, s *service) {

@@ -145,10 +145,11 @@ func (s *service) addPublisher(t *testing.T) {
 	require.OK(t, err)
 }
 
-// onEachDialect runs a test whose outcome depends on SQL.
-func onEachDialect(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
-	t.Helper()
-	testdb.ForEach(t, testdb.All, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
+// withService gives the test a new service on its database.
+func withService(test func(t *testing.T, s *service)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
+		test(t, newService(t, db))
+	}
 }
 
 // onOneDialect runs a test whose outcome does not depend on SQL.

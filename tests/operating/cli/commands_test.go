@@ -20,7 +20,7 @@ import (
 // This is the most common task of somebody on call: a handler was broken, and is fixed now.
 func TestFromADeadLetterToAProcessedEvent(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "takes three commands", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "takes three commands", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 
@@ -42,7 +42,7 @@ func TestFromADeadLetterToAProcessedEvent(t *testing.T) {
 
 func TestDeadLettersAreListedWithoutTheirMessages(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "which may be large", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "which may be large", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 		s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET message = ''") // an error for those who read it
@@ -59,7 +59,7 @@ func TestDeadLettersAreListedWithoutTheirMessages(t *testing.T) {
 
 func TestShow(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "finds an event by its parts, its key, or its id alone, and shows its payload when asked to", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "finds an event by its parts, its key, or its id alone, and shows its payload when asked to", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 
@@ -121,7 +121,7 @@ func TestShow(t *testing.T) {
 
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "tells what waits, and fails for probes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "tells what waits, and fails for probes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		out, _ := s.run(t, done, "status", "--fail-if-stale=10m", "--fail-if-dead=1")
 		requireHas(t, out, "No unfinished events, no dead letters", "Inbox.Plugin", "Inbox.Run")
@@ -212,7 +212,7 @@ func inAMinute(db *testdb.DB) string {
 
 func TestDecisions(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "by filter count first, and are all or nothing by key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "by filter count first, and are all or nothing by key", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		for i := range 5 {
 			s.deliver(t, fmt.Sprint("e", i))
@@ -243,7 +243,7 @@ func TestDecisions(t *testing.T) {
 		require.Equal(t, "requeued", object(t, out)["requeued"], any(4.0))
 		require.Equal(t, "dead", dead(), 0)
 	})
-	forEachEngine(t, "about what is on record need --yes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "about what is on record need --yes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.broken = false
 		s.deliver(t, "e1")
@@ -266,7 +266,7 @@ func TestDecisions(t *testing.T) {
 
 func TestMigrate(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "makes the tables, or says how", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "makes the tables, or says how", func(t *testing.T, db *testdb.DB) {
 		s := &station{DB: db}
 		_, complaint := s.run(t, failed, "status")
 		requireLine(t, complaint, "inbox migrate")
@@ -344,7 +344,7 @@ func TestSchema(t *testing.T) {
 
 func TestBench(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "leaves nothing behind", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "leaves nothing behind", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		out, _ := s.run(t, done, "bench", "--duration=20ms", "--in-flight=2")
 		requireHas(t, out, "without an inbox", "duplicates")

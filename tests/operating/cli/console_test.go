@@ -104,7 +104,7 @@ func get(t testing.TB, address string) (status int, page string) {
 
 func TestPause(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "is shown by status until the consumer is resumed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "is shown by status until the consumer is resumed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 
 		_, complaint := s.run(t, negative, "resume", "billing")

@@ -13,7 +13,7 @@ import (
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "prints findings with their fixes, and sets the exit code", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "prints findings with their fixes, and sets the exit code", func(t *testing.T, db *testdb.DB) {
 		_, complaint := (&station{DB: db}).run(t, failed, "doctor")
 		requireLine(t, complaint, "inbox migrate")
 

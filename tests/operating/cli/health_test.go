@@ -80,7 +80,7 @@ func startAs(t *testing.T, db *testdb.DB, r role) *process.Process {
 func TestAConsumerWithoutAProcess(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "is down until it is restarted or marked", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "is down until it is restarted or marked", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 
 		first := startAs(t, db, getsAnEvent)

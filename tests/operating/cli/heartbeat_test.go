@@ -127,7 +127,7 @@ func (s *station) page(t testing.TB, path string) string {
 func TestAKilledService(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "is reported until another process takes over", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "is reported until another process takes over", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		spec := serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect, ""}
 
@@ -168,7 +168,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 	t.Parallel()
 
 	for _, mode := range []string{"middleware", "AddHandler"} {
-		forEachDatabase(t, "fails the status check under "+mode, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, allDialects, "fails the status check under "+mode, func(t *testing.T, db *testdb.DB) {
 			db.SetTiming(t, fallSilentSoon)
 
 			// Heartbeats fall between the first message's arrival and the moment at which its consumer is known.
@@ -220,7 +220,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 func TestActivity(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "tells failures from successes, and outlasts the process", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "tells failures from successes, and outlasts the process", func(t *testing.T, db *testdb.DB) {
 		db.SetTiming(t, beatFast)
 
 		s := newStation(t, db)
@@ -292,7 +292,7 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 func TestAHeartbeatWithManyConsumers(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "spans several rows", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "spans several rows", func(t *testing.T, db *testdb.DB) {
 		const consumers = 20
 
 		ib := db.New(t, inbox.WithConsumer(func(msg *message.Message) string { return strings.Repeat(`ü"😀\`, 20) + msg.UUID }))

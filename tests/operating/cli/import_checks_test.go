@@ -142,7 +142,7 @@ func TestImport_compares_with_the_service(t *testing.T) {
 		require.Equal(t, "skips", s.skips(t, upper), true)
 	})
 
-	forEachEngine(t, "WithEventTime", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "WithEventTime", func(t *testing.T, db *testdb.DB) {
 		const timed = "01933b7e-6f1a-7cc3-98c4-dc0c0c07398f"
 
 		s := startImportTarget(t, db, nil, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.Now(), true }))

@@ -194,10 +194,11 @@ func requireLine(t testing.TB, text string, words ...string) {
 	}
 }
 
-func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite}, sentence, fn)
-}
+// The engines of the tests. The command line connects to PostgreSQL through pgx.
+var (
+	pgxAndSQLite = []testdb.Engine{testdb.PGX, testdb.SQLite}
+	allDialects  = []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}
+)
 
 // anyEngine returns the program's PostgreSQL driver, or SQLite in a run without PostgreSQL.
 func anyEngine() testdb.Engine {

@@ -60,7 +60,7 @@ func (s *station) failUntilStalled(t *testing.T, id string, h message.HandlerFun
 func TestAnEventThatKeepsFailing(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "is a stall until another process handles it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "is a stall until another process handles it", func(t *testing.T, db *testdb.DB) {
 		s, _ := startMiddlewareAlone(t, db)
 		s.failUntilStalled(t, "e1", decline)
 

@@ -249,7 +249,7 @@ func requireMovedAndBack(t testing.TB, s *scene) {
 
 func TestCopyThatIsRefused(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "says why in one line, and changes nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "says why in one line, and changes nothing", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 

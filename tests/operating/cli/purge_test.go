@@ -17,7 +17,7 @@ import (
 
 func TestPurge(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "archives what leaves, and finds it there", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "archives what leaves, and finds it there", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.broken = false
 
@@ -72,7 +72,7 @@ func TestPartitions(t *testing.T) {
 			"bytes", "from", "name", "newest_processed", "rows", "to", "unprocessed",
 		})
 	})
-	forEachEngine(t, "are none", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "are none", func(t *testing.T, db *testdb.DB) {
 		_, complaint := newStation(t, db).run(t, negative, "partitions")
 		requireLine(t, complaint, "no partitions")
 	})

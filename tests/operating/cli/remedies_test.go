@@ -14,7 +14,7 @@ import (
 func TestOperatorsRemedies(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "checking the matches spares another person's event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "checking the matches spares another person's event", func(t *testing.T, db *testdb.DB) {
 		s := withNothing(t, db)
 		s.deliver(t, "ann@example.com")
 		s.deliver(t, "joann@example.com")
@@ -28,7 +28,7 @@ func TestOperatorsRemedies(t *testing.T) {
 		require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
 	})
 
-	forEachEngine(t, "a copy fills a new table in the same database", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "a copy fills a new table in the same database", func(t *testing.T, db *testdb.DB) {
 		s := withOldEvent(t, db)
 		s.broken = true
 		s.deliver(t, "e2")
@@ -42,7 +42,7 @@ func TestOperatorsRemedies(t *testing.T) {
 		requireHas(t, s.shell(t, "inbox dead --table "+table), keyOf("e2"))
 	})
 
-	forEachEngine(t, "the cron job needs no DSN or path in its environment", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "the cron job needs no DSN or path in its environment", func(t *testing.T, db *testdb.DB) {
 		s := withDeadLetters(t, db)
 		file := filepath.Join(t.TempDir(), "dsn")
 		require.OK(t, os.WriteFile(file, []byte(s.dsn()+"\n"), 0o600))

@@ -14,11 +14,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func forEachDatabase(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, sentence, fn)
-}
-
 // runAs calls the program under a login, and expects it to succeed.
 func (s *station) runAs(t testing.TB, login string, args ...string) {
 	t.Helper()
@@ -41,7 +36,7 @@ func requireLacks(t testing.TB, text string, words ...string) {
 func TestAnEventThatWasGivenUp(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "does not look handled", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "does not look handled", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		for _, id := range []string{"discarded", "cancelled", "erased"} {
 			s.deliver(t, id)
@@ -109,7 +104,7 @@ func TestAnEventThatWasGivenUp(t *testing.T) {
 func TestResolvingManyEvents(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "records each of them", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "records each of them", func(t *testing.T, db *testdb.DB) {
 		const count = 60 // more than one statement takes
 
 		var letters []*message.Message
@@ -156,7 +151,7 @@ func TestAHugeErrorIsLoggedShortAndPrintable(t *testing.T) {
 func TestAnEditedEvent(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "names the authors of its edits, also after it was processed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "names the authors of its edits, also after it was processed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		testdb.Bury(t, s.ib, "billing", "orders", errors.New("too much"), message.NewMessage("e1", []byte("4900 cents")))
 
@@ -193,7 +188,7 @@ func TestAnEditedEvent(t *testing.T) {
 func TestListingEventsThatWereGivenUp(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "leaves out dead letters and handled events", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "leaves out dead letters and handled events", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.run(t, negative, "given-up")
 
@@ -231,7 +226,7 @@ func TestListingEventsThatWereGivenUp(t *testing.T) {
 func TestAPause(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "names its author until it ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "names its author until it ends", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 		s.runAs(t, "ann", "pause", "billing", "--reason=<b>bank is down\x1b[2J")

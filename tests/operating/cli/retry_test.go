@@ -9,7 +9,7 @@ import (
 
 func TestRetry(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "makes the next attempt of what waits due, by key or by filter", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "makes the next attempt of what waits due, by key or by filter", func(t *testing.T, db *testdb.DB) {
 		s := withNothing(t, db)
 		s.store(t, "e1")
 		s.store(t, "e2")

@@ -99,7 +99,7 @@ func (s *station) searchOneByOne(t testing.TB, q inbox.MessageQuery) (found []st
 func TestSearch(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "finds a text wherever the inbox keeps it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "finds a text wherever the inbox keeps it", func(t *testing.T, db *testdb.DB) {
 		const name = "Ann & Co"
 
 		s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
@@ -172,7 +172,7 @@ func TestSearchFindsAStepBeyondAPage(t *testing.T) {
 func TestAUUIDInAnotherCase(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "is found as the producer sent it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "is found as the producer sent it", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, inbox.WithKnownProducers())
 
 		for _, id := range []string{"7c9e6679-7425-40de-944b-e07fc1f900e7", uuid.Must(uuid.NewV7()).String()} {
@@ -205,7 +205,7 @@ func TestAUUIDInAnotherCase(t *testing.T) {
 func TestABlockingDeadLetter(t *testing.T) {
 	t.Parallel()
 
-	forEachDatabase(t, "shows its key and the messages behind it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "shows its key and the messages behind it", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
 
 		block := func(key func(*message.Message) string, ids ...string) {

@@ -68,7 +68,7 @@ func onTerminal(t testing.TB, c *exec.Cmd) *screen {
 
 func TestOnATerminal(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "status --watch refreshes the screen until Ctrl-C", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "status --watch refreshes the screen until Ctrl-C", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		c := s.command("status", "--watch=20ms")
 		shown := onTerminal(t, c)
@@ -80,7 +80,7 @@ func TestOnATerminal(t *testing.T) {
 		_ = c.Wait()
 		require.Equal(t, "exit code", c.ProcessState.ExitCode(), interrupted)
 	})
-	forEachEngine(t, "control characters in messages are not sent to the terminal", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "control characters in messages are not sent to the terminal", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.deliver(t, "e1\x1b]0;title\a")
 
@@ -93,7 +93,7 @@ func TestOnATerminal(t *testing.T) {
 			t.Errorf("it shows %q", shown)
 		}
 	})
-	forEachEngine(t, "long commands show their progress, and tables fit the screen", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "long commands show their progress, and tables fit the screen", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.multiply(t, 1000)
 
@@ -141,7 +141,7 @@ func (s *station) multiply(t testing.TB, n int) {
 
 func TestInterrupted(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "an interrupted decision has changed each dead letter completely or not at all", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "an interrupted decision has changed each dead letter completely or not at all", func(t *testing.T, db *testdb.DB) {
 		const letters = 5001
 
 		s := newStation(t, db)
@@ -156,7 +156,7 @@ func TestInterrupted(t *testing.T) {
 			" WHERE processed_at IS NOT NULL) + (SELECT count(*) FROM "+s.Table("inbox_payloads")+" WHERE dead_at IS NOT NULL)"), letters)
 		require.Equal(t, "neither", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")+" WHERE dead_at IS NULL"), 0)
 	})
-	forEachEngine(t, "after an interrupted export, each event is in the table or in the bucket", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "after an interrupted export, each event is in the table or in the bucket", func(t *testing.T, db *testdb.DB) {
 		const events = 5001
 
 		s := newStation(t, db)
@@ -191,7 +191,7 @@ func TestInterrupted(t *testing.T) {
 		})
 		requireLine(t, complaint.String(), "migrating", "LOCK TABLE")
 	})
-	forEachEngine(t, "an interrupted bench removes its tables", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "an interrupted bench removes its tables", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		interrupt(t, s.command("bench", "--duration=1m", "--in-flight=2"), func() bool { return s.benchTables(t) > 0 })
 		require.Equal(t, "tables of the bench", s.benchTables(t), 0)
@@ -214,7 +214,7 @@ func interrupt(t testing.TB, c *exec.Cmd, begun func() bool) {
 
 func TestOutputIntoAClosedPipe(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "ends it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "ends it", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.multiply(t, 2000)
 
@@ -239,7 +239,7 @@ func TestOutputIntoAClosedPipe(t *testing.T) {
 
 		requireLine(t, complaint.String(), "pipe was closed")
 	})
-	forEachEngine(t, "does not prevent it from cleaning up", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "does not prevent it from cleaning up", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		reader, writer, err := os.Pipe()
 		require.OK(t, err)

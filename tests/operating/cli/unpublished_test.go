@@ -275,7 +275,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 
 func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "are in the status, and fail a probe once they are old", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "are in the status, and fail a probe once they are old", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
 		out, _ := s.run(t, done, "status", "--json")
 		requireHas(t, out, `"unpublished":[]`)
@@ -299,7 +299,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 			requireHas(t, out, "the process stopped before it published", "a redelivery, or Inbox.Plugin")
 		}
 	})
-	forEachEngine(t, "are listed, shown, kept by a purge, and discarded only by name", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "are listed, shown, kept by a purge, and discarded only by name", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
 		_, complaint := s.run(t, negative, "unpublished")
 		requireLine(t, complaint, "no event with unpublished messages")
@@ -351,7 +351,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		requireLine(t, out, "2 discarded")
 		s.run(t, negative, "unpublished")
 	})
-	forEachEngine(t, "of a dead letter are discarded once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "of a dead letter are discarded once", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
 		s.deliver(t, "dead")
 		s.fail(t, "e1")

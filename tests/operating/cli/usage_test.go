@@ -95,7 +95,7 @@ func TestHelpFitsIntoATerminal(t *testing.T) {
 
 func TestTheDatabaseIsFound(t *testing.T) {
 	t.Parallel()
-	forEachEngine(t, "by flag, file or environment", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "by flag, file or environment", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		bare := func(args ...string) *exec.Cmd {
 			c := exec.Command(binary, append(args, "--table", s.Inbox())...)

@@ -23,7 +23,7 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 
 	for name, handler := range map[string]func(*testdb.DB) message.HandlerFunc{"TxFromContext": byTx, "InTx": byInTx} {
 		for _, m := range []mode{sameTx, stored, storesFailures} {
-			forEachEngine(t, fmt.Sprintf("%s in %s", name, m), func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, fmt.Sprintf("%s in %s", name, m), migrated(func(t *testing.T, db *testdb.DB) {
 				w := newWorld(t, db)
 				d := w.deploy(t, m, handling(handler(db)))
 
@@ -33,11 +33,11 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 				w.awaitNothingStored(t)
 				w.RequireOnce(t, "order-1", "order-2")
 				require.Equal(t, "runs", w.runs.of("order-1"), 1)
-			})
+			}))
 		}
 	}
 
-	forEachEngine(t, "InTx in store-then-process without the middleware", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "InTx in store-then-process without the middleware", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		d := w.deploy(t, storedPlain, handling(byInTx(db)), func(s *service) { s.pub = nil })
 
@@ -46,7 +46,7 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 		require.Eventually(t, "both are handled", func() bool { return len(w.Effects(t)) == 2 })
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1", "order-2")
-	})
+	}))
 }
 
 // An event has the same key in both modes, whatever its id and source come from. So an event that was handled in one
@@ -74,7 +74,7 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 		),
 	} {
 		for _, way := range [][2]mode{{sameTx, stored}, {stored, sameTx}, {storedPlain, sameTx}, {sameTx, storedPlain}} {
-			forEachEngine(t, fmt.Sprintf("%s, from %s to %s", name, way[0], way[1]), func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, fmt.Sprintf("%s, from %s to %s", name, way[0], way[1]), migrated(func(t *testing.T, db *testdb.DB) {
 				w := newWorld(t, db)
 
 				var told, seen hooks
@@ -106,7 +106,7 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 				require.Equal(t, "consumers", []string{events[0].Consumer, other.Consumer}, []string{billing, billing})
 				require.Equal(t, "sources", events[0].Source, other.Source)
 				require.Equal(t, "times", events[0].Time, other.Time)
-			})
+			}))
 		}
 	}
 }

@@ -17,14 +17,13 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
-// forEachEngine runs fn on PostgreSQL and on SQLite, each time on a new database with an effects table.
-func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
+// migrated limits the pool, and creates the inbox's tables before the test.
+func migrated(test func(t *testing.T, db *testdb.DB)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(poolSize)
 		db.New(t)
-		fn(t, db)
-	})
+		test(t, db)
+	}
 }
 
 // poolSize limits connections, because many tests share the server.

@@ -17,7 +17,7 @@ func TestRollingDeploy(t *testing.T) {
 
 	for name, handler := range map[string]func(*testdb.DB) message.HandlerFunc{"TxFromContext": byTx, "InTx": byInTx} {
 		for _, way := range [][2]mode{{sameTx, stored}, {stored, storesFailures}} {
-			forEachEngine(t, fmt.Sprintf("%s, from %s to %s", name, way[0], way[1]), func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, fmt.Sprintf("%s, from %s to %s", name, way[0], way[1]), migrated(func(t *testing.T, db *testdb.DB) {
 				w, l := newWorld(t, db), newLuck(t)
 				ids := numbered(1, 20)
 
@@ -47,7 +47,7 @@ func TestRollingDeploy(t *testing.T) {
 				w.awaitNothingStored(t)
 				w.requirePublished(t, ids...)
 				w.RequireOnce(t, ids...)
-			})
+			}))
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestBackAndForth(t *testing.T) {
 
 	for name, handler := range map[string]func(*testdb.DB) message.HandlerFunc{"TxFromContext": byTx, "InTx": byInTx} {
 		for _, last := range []mode{stored, storesFailures} {
-			forEachEngine(t, fmt.Sprintf("%s, to %s in the end", name, last), func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, fmt.Sprintf("%s, to %s in the end", name, last), migrated(func(t *testing.T, db *testdb.DB) {
 				const lives, perLife = 6, 5
 
 				w, l := newWorld(t, db), newLuck(t)
@@ -98,7 +98,7 @@ func TestBackAndForth(t *testing.T) {
 				w.awaitNothingStored(t)
 				w.requirePublished(t, ids...)
 				w.RequireOnce(t, ids...)
-			})
+			}))
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestMovingToSameTransaction(t *testing.T) {
 	ids := []string{"order-1", "order-2", "order-3"}
 
 	// The broker has forgotten this event, so only the backlog can publish its outputs.
-	forEachEngine(t, "publishes outputs that were committed and not published, which Stats counts", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes outputs that were committed and not published, which Stats counts", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		before := w.deploy(t, stored, notPublishing)
 		before.deliver(t, "order-1")
@@ -66,9 +66,9 @@ func TestMovingToSameTransaction(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1")
 		require.Equal(t, "stats", after.stats(t), inbox.ConsumerStats{})
-	})
+	}))
 
-	forEachEngine(t, "handles stored messages with a backlog, without redelivery", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "handles stored messages with a backlog, without redelivery", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		w.hoard(t, ids...)
 		w.deploy(t, storesFailures)
@@ -76,9 +76,9 @@ func TestMovingToSameTransaction(t *testing.T) {
 		w.requirePublished(t, ids...)
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, ids...)
-	})
+	}))
 
-	forEachEngine(t, "handles messages once that come from the backlog and by redelivery", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "handles messages once that come from the backlog and by redelivery", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		w.hoard(t, ids...)
 		after := w.deploy(t, storesFailures)
@@ -90,11 +90,11 @@ func TestMovingToSameTransaction(t *testing.T) {
 		w.requirePublished(t, ids...)
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, ids...)
-	})
+	}))
 
 	// Report: Wolverine 587, where recovery dispatched a message that was still being handled.
 	for name, handler := range map[string]func(*testdb.DB) message.HandlerFunc{"in InTx": byInTx, "under the middleware": byTx} {
-		forEachEngine(t, "does not touch what a worker of the old mode is handling, "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "does not touch what a worker of the old mode is handling, "+name, migrated(func(t *testing.T, db *testdb.DB) {
 			w := newWorld(t, db)
 			h := handler(db)
 			begun, proceed := make(chan struct{}, 1), make(chan struct{})
@@ -121,7 +121,7 @@ func TestMovingToSameTransaction(t *testing.T) {
 			w.awaitNothingStored(t)
 			w.RequireOnce(t, "order-1")
 			require.Equal(t, "runs", w.runs.of("order-1"), 1)
-		})
+		}))
 	}
 }
 
@@ -168,7 +168,7 @@ func TestRedeliveryTakesOverNothing(t *testing.T) {
 			deliver: []string{"order-1", "order-2"}, left: inbox.ConsumerStats{Waiting: 1, Received: 1}, again: "order-2",
 		},
 	} {
-		forEachEngine(t, name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, name, migrated(func(t *testing.T, db *testdb.DB) {
 			w := newWorld(t, db)
 			before := w.deploy(t, stored, withSubscriber(test.options...), failing)
 			for _, id := range test.deliver {
@@ -187,6 +187,6 @@ func TestRedeliveryTakesOverNothing(t *testing.T) {
 			require.Equal(t, "runs", w.runs.of(test.again), runs)
 			require.Equal(t, "left", after.stats(t), left)
 			w.RequireOnce(t)
-		})
+		}))
 	}
 }

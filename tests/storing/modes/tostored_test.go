@@ -15,7 +15,7 @@ import (
 func TestMovingToStoreThenProcess(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "does not run handlers again for events that were handled before", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "does not run handlers again for events that were handled before", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		before := w.deploy(t, sameTx)
 		before.deliver(t, "order-1", "order-2")
@@ -28,9 +28,9 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1", "order-2", "order-3")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
-	})
+	}))
 
-	forEachEngine(t, "does not run handlers without a publisher again, if they returned messages before", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "does not run handlers without a publisher again, if they returned messages before", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		before := w.deploy(t, sameTx)
 		before.deliver(t, "order-1")
@@ -45,10 +45,10 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1", "order-2")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
-	})
+	}))
 
 	// Report: MassTransit 4990, where an outgoing message was not published after a crash.
-	forEachEngine(t, "publishes outputs that were committed and not published", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes outputs that were committed and not published", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		before := w.deploy(t, sameTx, notPublishing)
 		before.send(t, "order-1", "order-2")
@@ -62,9 +62,9 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1", "order-2")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
-	})
+	}))
 
-	forEachEngine(t, "publishes such outputs even if publishing fails again and the service moves back", func(
+	testdb.ForEachDialect(t, "publishes such outputs even if publishing fails again and the service moves back", migrated(func(
 		t *testing.T, db *testdb.DB,
 	) {
 		w := newWorld(t, db)
@@ -83,9 +83,9 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
-	})
+	}))
 
-	forEachEngine(t, "handles events that have failed before, or were being handled", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "handles events that have failed before, or were being handled", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		handler := byTx(db)
 		before := w.deploy(t, sameTx, handling(func(msg *message.Message) ([]*message.Message, error) {
@@ -110,10 +110,10 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.requirePublished(t, "order-1", "order-2")
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1", "order-2")
-	})
+	}))
 
 	// The old mode is handling the event when the new one receives it.
-	forEachEngine(t, "waits for events that the old mode is handling", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "waits for events that the old mode is handling", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
 		begun, proceed := make(chan struct{}, 1), make(chan struct{})
 		handler := byTx(db)
@@ -138,5 +138,5 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		w.awaitNothingStored(t)
 		w.RequireOnce(t, "order-1")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
-	})
+	}))
 }

@@ -143,7 +143,7 @@ func TestRedeliveredMessage(t *testing.T) {
 	t.Parallel()
 
 	for _, mark := range []string{"_watermill_amqp_redelivered", "nats_redelivered"} {
-		forEachEngine(t, "is stored before its attempt and acked after it, with "+mark, func(t *testing.T, s *station) {
+		testdb.ForEachDialect(t, "is stored before its attempt and acked after it, with "+mark, withStation(func(t *testing.T, s *station) {
 			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 				if n := s.storedIn(msg.Context()); n != 1 {
 					t.Errorf("%d messages are stored during the attempt", n)
@@ -161,6 +161,6 @@ func TestRedeliveredMessage(t *testing.T) {
 			}
 
 			require.Equal(t, "stored messages", s.stored(t), 0)
-		})
+		}))
 	}
 }

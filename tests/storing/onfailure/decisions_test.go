@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // forEachMode runs fn with messages that are stored first, and with those that are only stored when they fail.
@@ -25,10 +26,10 @@ func forEachMode(t *testing.T, sentence string, fn func(t *testing.T, s *station
 			mode = ", stored first"
 		}
 
-		forEachEngine(t, sentence+mode, func(t *testing.T, s *station) {
+		testdb.ForEachDialect(t, sentence+mode, withStation(func(t *testing.T, s *station) {
 			s.stores = stores
 			fn(t, s)
-		})
+		}))
 	}
 }
 
@@ -216,7 +217,7 @@ func TestDelayedMessages(t *testing.T) {
 		s.RequireOnce(t, "now", "until", "for")
 	})
 
-	forEachEngine(t, "with an ordering key hold up the ones after them", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "with an ordering key hold up the ones after them", withStation(func(t *testing.T, s *station) {
 		s.stores = true
 		s.opts = []inbox.SubscriberOption{inbox.WithOrderingKey(func(*message.Message) string { return "customer" })}
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -232,7 +233,7 @@ func TestDelayedMessages(t *testing.T) {
 		s.deliver(t, "e3")
 		require.Eventually(t, "all are handled", func() bool { return s.ran("e3") == 1 && s.stored(t) == 0 })
 		s.RequireOnce(t, "e1", "e2", "e3")
-	})
+	}))
 
 	forEachMode(t, "with a delay that cannot be read are dead letters that name it", func(t *testing.T, s *station) {
 		s.start(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
@@ -20,7 +21,7 @@ func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
 	const messages = 60
 
 	for name, plain := range map[string]bool{"under the middleware": false, "without it": true} {
-		forEachEngine(t, "each get every stored message once, "+name, func(t *testing.T, s *station) {
+		testdb.ForEachDialect(t, "each get every stored message once, "+name, withStation(func(t *testing.T, s *station) {
 			ib := s.New(t, inbox.WithBatching(messages))
 
 			router := running.NewRouter(t)
@@ -66,6 +67,6 @@ func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
 			deliveries.Wait()
 			require.Eventually(t, "all are handled", func() bool { return s.stored(t) == 0 })
 			s.RequireOnce(t, want...)
-		})
+		}))
 	}
 }

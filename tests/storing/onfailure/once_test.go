@@ -92,7 +92,7 @@ func TestStepsOfAHandler(t *testing.T) {
 		s.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "are not called in a transaction if the pool or the database cannot keep them", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are not called in a transaction if the pool or the database cannot keep them", withStation(func(t *testing.T, s *station) {
 		s.SetMaxOpenConns(1)
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			_, err := inbox.Once(msg.Context(), "charge", func(context.Context) ([]byte, error) {
@@ -113,9 +113,9 @@ func TestStepsOfAHandler(t *testing.T) {
 		}
 
 		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), "charge", advice)
-	})
+	}))
 
-	forEachEngine(t, "need names of their own", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "need names of their own", withStation(func(t *testing.T, s *station) {
 		s.plain, s.opts = true, []inbox.SubscriberOption{inbox.WithMaxAttempts(1)}
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			for _, step := range []string{"charge", "charge"} {
@@ -130,7 +130,7 @@ func TestStepsOfAHandler(t *testing.T) {
 		s.deliver(t, "e1")
 		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
 		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), "charge", "another step")
-	})
+	}))
 
 	t.Run("are refused outside of a handler, and without a name or a function", func(t *testing.T) {
 		t.Parallel()

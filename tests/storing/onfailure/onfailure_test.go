@@ -60,13 +60,11 @@ type station struct {
 	runs map[string]int
 }
 
-func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, s *station)) {
-	t.Helper()
-	testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
-		t.Helper()
-
-		fn(t, newStation(t, db))
-	})
+// withStation gives the test a new station on its database.
+func withStation(test func(t *testing.T, s *station)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
+		test(t, newStation(t, db))
+	}
 }
 
 func newStation(t *testing.T, db *testdb.DB) *station {
@@ -179,7 +177,7 @@ func (s *station) dead(t *testing.T) []inbox.Entry {
 func TestMessagesThatSucceed(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are never stored", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are never stored", withStation(func(t *testing.T, s *station) {
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			require.Equal(t, "stored messages while "+msg.UUID+" is handled", s.storedIn(msg.Context()), 0)
 
@@ -190,15 +188,15 @@ func TestMessagesThatSucceed(t *testing.T) {
 		require.Equal(t, "stored messages", s.stored(t), 0)
 		require.Equal(t, "runs of a duplicate", s.ran("e1"), 1)
 		s.RequireOnce(t, "e1", "e2")
-	})
+	}))
 
-	forEachEngine(t, "have one effect if the handler only uses InTx", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "have one effect if the handler only uses InTx", withStation(func(t *testing.T, s *station) {
 		s.plain = true
 		s.start(t)
 		s.deliver(t, "e1", "e1")
 		require.Equal(t, "stored messages", s.stored(t), 0)
 		s.RequireOnce(t, "e1")
-	})
+	}))
 }
 
 func (s *station) storedIn(ctx context.Context) (n int) {
@@ -214,7 +212,7 @@ func TestMessagesThatFail(t *testing.T) {
 	t.Parallel()
 
 	// watermill 414
-	forEachEngine(t, "are acked to the broker at once, and come again until they succeed", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are acked to the broker at once, and come again until they succeed", withStation(func(t *testing.T, s *station) {
 		s.then = failing(4)
 		s.start(t)
 		s.deliver(t, "e1")
@@ -222,9 +220,9 @@ func TestMessagesThatFail(t *testing.T) {
 		s.deliver(t, "e1")
 		require.Equal(t, "runs", s.ran("e1"), 4)
 		s.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "come again if the handler panics, or only uses InTx", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "come again if the handler panics, or only uses InTx", withStation(func(t *testing.T, s *station) {
 		s.plain = true
 		s.outer = []message.HandlerMiddleware{middleware.Recoverer}
 		s.then = func(run int, _ *message.Message) ([]*message.Message, error) {
@@ -238,9 +236,9 @@ func TestMessagesThatFail(t *testing.T) {
 		s.deliver(t, "e1")
 		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 3 && s.stored(t) == 0 })
 		s.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "are dead letters after the last attempt, with their error, and requeueing runs them again", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are dead letters after the last attempt, with their error, and requeueing runs them again", withStation(func(t *testing.T, s *station) {
 		s.opts = []inbox.SubscriberOption{inbox.WithMaxAttempts(3)}
 		s.then = failing(4)
 		s.start(t)
@@ -261,19 +259,19 @@ func TestMessagesThatFail(t *testing.T) {
 		require.OK(t, err)
 		require.Eventually(t, "it succeeds", func() bool { return s.ran("bad") == 4 && s.stored(t) == 0 })
 		s.RequireOnce(t, "bad")
-	})
+	}))
 
-	forEachEngine(t, "are dead letters at once if one attempt is all they have", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are dead letters at once if one attempt is all they have", withStation(func(t *testing.T, s *station) {
 		s.opts = []inbox.SubscriberOption{inbox.WithMaxAttempts(1)}
 		s.then = failing(2)
 		s.start(t)
 		s.deliver(t, "bad", "e1")
 		require.Eventually(t, "both are dead", func() bool { return len(s.dead(t)) == 2 })
 		require.Equal(t, "runs", s.ran("bad"), 1)
-	})
+	}))
 
 	// As with Watermill's subscribers for NATS (AckWaitTimeout) and SQL (AckDeadline).
-	forEachEngine(t, "come again without an ack deadline if they have overrun the broker's, which costs no attempt", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "come again without an ack deadline if they have overrun the broker's, which costs no attempt", withStation(func(t *testing.T, s *station) {
 		ctx, deadline := context.WithCancelCause(t.Context())
 		s.broker = gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
 		s.plain, s.opts = true, []inbox.SubscriberOption{inbox.WithMaxAttempts(2)}
@@ -296,10 +294,10 @@ func TestMessagesThatFail(t *testing.T) {
 		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
 		require.Equal(t, "runs", s.ran("slow"), 3)
 		require.Equal(t, "last error", s.dead(t)[0].LastError, errNoCustomer.Error())
-	})
+	}))
 
 	// As with the subscribers of brokers/ after a rebalance or a lost channel.
-	forEachEngine(t, "stay with a broker that has taken them back to deliver them in order", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "stay with a broker that has taken them back to deliver them in order", withStation(func(t *testing.T, s *station) {
 		ctx, revoke := context.WithCancelCause(t.Context())
 		s.broker = gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
 		s.plain = true
@@ -324,10 +322,10 @@ func TestMessagesThatFail(t *testing.T) {
 		revoked.SetContext(ctx)
 		require.OK(t, s.broker.Publish(orders, revoked))
 		require.Equal(t, "stored when it came again", require.Await(t, "the next delivery", stored), 0)
-	})
+	}))
 
 	// watermill 184, 192, 265
-	forEachEngine(t, "without an id are dead letters with a generated one, and do not stop the others", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "without an id are dead letters with a generated one, and do not stop the others", withStation(func(t *testing.T, s *station) {
 		s.start(t)
 		s.deliver(t, "", "e1")
 		s.RequireOnce(t, "e1")
@@ -337,7 +335,7 @@ func TestMessagesThatFail(t *testing.T) {
 		require.ErrorNames(t, errors.New(entry.LastError), inbox.ErrNoEventID.Error())
 		require.Equal(t, "payload", string(entry.Message.Payload), "order ")
 		require.Equal(t, "runs", s.ran(""), 0)
-	})
+	}))
 }
 
 // refusing is a publisher that fails some times.
@@ -370,7 +368,7 @@ func TestOutputsThatCannotBePublished(t *testing.T) {
 	t.Parallel()
 
 	// MassTransit 3791, 4990
-	forEachEngine(t, "are published later, without running the handler again", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are published later, without running the handler again", withStation(func(t *testing.T, s *station) {
 		pub := &refusing{left: 3}
 		s.pub = pub
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -381,13 +379,13 @@ func TestOutputsThatCannotBePublished(t *testing.T) {
 		require.Eventually(t, "the message is finished", func() bool { return s.ran("e1") == 1 && s.stored(t) == 0 })
 		require.Equal(t, "published", pub.published, []string{"invoice of e1"})
 		s.RequireOnce(t, "e1")
-	})
+	}))
 }
 
 func TestLeftOversOfStoreThenProcess(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are dispatched, too", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "are dispatched, too", withStation(func(t *testing.T, s *station) {
 		broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 		sub, err := s.inbox.Subscriber(billing, broker)
 		require.OK(t, err)
@@ -400,7 +398,7 @@ func TestLeftOversOfStoreThenProcess(t *testing.T) {
 		s.start(t)
 		require.Eventually(t, "it is finished", func() bool { return s.stored(t) == 0 })
 		s.RequireOnce(t, "e1")
-	})
+	}))
 }
 
 // answers is a publisher that counts messages.

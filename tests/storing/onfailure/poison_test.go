@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // graveyard is a publisher that keeps messages.
@@ -92,7 +93,7 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 		s.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "takes a message whose transaction was committed without an answer, and its event stays on record", func(t *testing.T, s *station) {
+	testdb.ForEachDialect(t, "takes a message whose transaction was committed without an answer, and its event stays on record", withStation(func(t *testing.T, s *station) {
 		buried := s.bury(t)
 		s.stores, s.plain = true, true
 		s.then = func(int, *message.Message) ([]*message.Message, error) {
@@ -103,7 +104,7 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 		s.start(t)
 		s.deliver(t, "e1")
 		s.putBack(t, buried, 1)
-	})
+	}))
 
 	forEachMode(t, "takes a message whose event is processed, and only its outputs are published when it is put back", func(t *testing.T, s *station) {
 		var attempts atomic.Int64

@@ -13,7 +13,7 @@ import (
 func TestBacklog(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "dispatches what is left over when a service moves back to same-transaction mode", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "dispatches what is left over when a service moves back to same-transaction mode", pollingOften(func(t *testing.T, db *testdb.DB) {
 		before := start(t, db.New(t), retryAtOnce)
 		before.store(t, "e1", "e2", "e3")
 		before.close(t)
@@ -30,16 +30,16 @@ func TestBacklog(t *testing.T) {
 
 		awaitFinished(t, db, "e1", "e2", "e3")
 		db.RequireOnce(t, "e1", "e2", "e3")
-	})
+	}))
 
-	forEachEngine(t, "waits while nothing is stored, and can be closed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "waits while nothing is stored, and can be closed", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startBacklog(t, db.New(t))
 		require.OK(t, closeAsync(t, p.subscriber))
 
 		if msg := require.Await(t, "the end of the messages", p.messages); msg != nil {
 			t.Errorf("got message %q", msg.UUID)
 		}
-	})
+	}))
 }
 
 func TestForget(t *testing.T) {
@@ -47,7 +47,7 @@ func TestForget(t *testing.T) {
 
 	event := func(id string) inbox.Event { return inbox.Event{Consumer: billing, Source: orders, ID: id} }
 
-	forEachEngine(t, "removes a stored message, and its next delivery is a new event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "removes a stored message, and its next delivery is a new event", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
 		p.store(t, "e1")
 		p.next(t).Nack()
@@ -71,9 +71,9 @@ func TestForget(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "ends the lease of a worker", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "ends the lease of a worker", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
 		p.store(t, "e1")
 
@@ -90,9 +90,9 @@ func TestForget(t *testing.T) {
 		again.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "makes the next message of an ordering key due", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "makes the next message of an ordering key due", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever)
 		p.store(t, "k1", "k2", "k3")
 		p.next(t).Nack()
@@ -106,9 +106,9 @@ func TestForget(t *testing.T) {
 		p.requireDispatched(t, "k2")
 		p.store(t, "k4")
 		p.requireDispatched(t, "k4")
-	})
+	}))
 
-	forEachEngine(t, "lets a completed event be handled again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "lets a completed event be handled again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 
 		for range 2 {
@@ -120,5 +120,5 @@ func TestForget(t *testing.T) {
 			require.OK(t, err)
 			require.Equal(t, "known", known, true)
 		}
-	})
+	}))
 }

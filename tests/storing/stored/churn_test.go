@@ -80,7 +80,7 @@ func (c *churn) write(t testing.TB, msg *message.Message) bool {
 func TestChurn(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "effects happen once and in order while processes start, stop and die", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "effects happen once and in order while processes start, stop and die", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const keys, each = 4, 6
 
 		var ids []string
@@ -133,5 +133,5 @@ func TestChurn(t *testing.T) {
 			name := fmt.Sprintf("%c", 'a'+key)
 			require.Equal(t, "order of "+name, c.done[name], numbered(name, each))
 		}
-	})
+	}))
 }

@@ -29,7 +29,7 @@ func (p *process) startClosing(t testing.TB) (closed <-chan error) {
 func TestClose(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "returns messages that no handler has taken: they are due at once, and the attempt does not count", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns messages that no handler has taken: they are due at once, and the attempt does not count", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(3))
 		ids := numbered("e", 5)
 		p.store(t, ids...)
@@ -45,10 +45,10 @@ func TestClose(t *testing.T) {
 				t.Errorf("%s is due in %s", id, wait)
 			}
 		}
-	})
+	}))
 
 	// watermill 568, 669
-	forEachEngine(t, "waits for handlers without cancelling them, until their messages are completed in the table", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "waits for handlers without cancelling them, until their messages are completed in the table", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
 		p.store(t, "acked", "inTx", "nacked")
 
@@ -83,9 +83,9 @@ func TestClose(t *testing.T) {
 		require.Equal(t, "attempts", r.attempts, 1)
 		require.Equal(t, "owner", r.owner, "")
 		db.RequireOnce(t, "inTx")
-	})
+	}))
 
-	forEachEngine(t, "renews the leases of handlers that it waits for", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "renews the leases of handlers that it waits for", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
 		p.store(t, "e1")
 
@@ -102,9 +102,9 @@ func TestClose(t *testing.T) {
 		msg.Ack()
 		require.OK(t, require.Await(t, "the subscriber to close", closed))
 		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
-	})
+	}))
 
-	forEachEngine(t, "stores messages that were delivered before, and leaves all others to the broker", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "stores messages that were delivered before, and leaves all others to the broker", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithIngest(4))
 		awaitHeld, release := holdStores(t, db)
 
@@ -121,9 +121,9 @@ func TestClose(t *testing.T) {
 			_, ok := find(t, db, msg.UUID)
 			require.Equal(t, msg.UUID+" is stored", ok, isClosed(msg.Acked()))
 		}
-	})
+	}))
 
-	forEachEngine(t, "closes the channel of messages, and later calls of Subscribe fail", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "closes the channel of messages, and later calls of Subscribe fail", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		require.OK(t, closeAsync(t, p.subscriber))
 
@@ -134,17 +134,17 @@ func TestClose(t *testing.T) {
 		_, err := p.subscriber.Subscribe(t.Context(), orders)
 		require.ErrorNames(t, err, "closed")
 		require.OK(t, closeAsync(t, p.subscriber)) // closes the broker once
-	})
+	}))
 
-	forEachEngine(t, "returns if there are no subscriptions", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns if there are no subscriptions", pollingOften(func(t *testing.T, db *testdb.DB) {
 		b := newBroker()
 		sub, err := db.New(t).Subscriber(billing, b)
 		require.OK(t, err)
 		require.OK(t, closeAsync(t, sub))
 		require.Equal(t, "broker is closed", isClosed(b.closed), true)
-	})
+	}))
 
-	forEachEngine(t, "happens to a single subscription when the context of its Subscribe ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "happens to a single subscription when the context of its Subscribe ends", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		ctx, cancel := context.WithCancel(context.Background())
 		refunds, err := p.subscriber.Subscribe(ctx, "refunds")
@@ -167,10 +167,10 @@ func TestClose(t *testing.T) {
 		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
 		p.store(t, "e2")
 		p.requireDispatched(t, "e2")
-	})
+	}))
 
 	// watermill 568, 669
-	forEachEngine(t, "cancels handlers that take too long, and their nacks do not count as attempts", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "cancels handlers that take too long, and their nacks do not count as attempts", pollingOften(func(t *testing.T, db *testdb.DB) {
 		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace = 100 * time.Millisecond })
 
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
@@ -188,9 +188,9 @@ func TestClose(t *testing.T) {
 
 		heir := startBacklog(t, another(t, db).New(t), inbox.WithMaxAttempts(1))
 		heir.requireDispatched(t, "e1")
-	})
+	}))
 
-	forSQLite(t, "does not wait for ever if the broker keeps its channel open, and stores what that still delivers", func(
+	testdb.ForEach(t, onlySQLite, "does not wait for ever if the broker keeps its channel open, and stores what that still delivers", func(
 		t *testing.T, db *testdb.DB,
 	) {
 		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = 4*time.Second, 5*time.Second })

@@ -38,7 +38,7 @@ func keysOf(entries []inbox.Entry) (keys []inbox.Key) {
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are messages that have failed WithMaxAttempts times, listed with message, attempts and error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are messages that have failed WithMaxAttempts times, listed with message, attempts and error", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(3))
 		sent := delivery("e1")
 		sent.Metadata = message.Metadata{"event_source": "shop\x00", "event_type": "OrderPlaced", "k": "\xff"}
@@ -77,9 +77,9 @@ func TestDeadLetters(t *testing.T) {
 		require.Equal(t, "entry", e, inbox.Entry{
 			Key: inbox.KeyOf(ev), Event: ev, State: inbox.StateDead, Topic: orders, Attempts: 3, LastError: "broken",
 		})
-	})
+	}))
 
-	forEachEngine(t, "are listed oldest first, up to a limit that must be positive", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are listed oldest first, up to a limit that must be positive", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 
 		for _, id := range []string{"e1", "e2", "e3"} {
@@ -99,9 +99,9 @@ func TestDeadLetters(t *testing.T) {
 				require.ErrorNames(t, err, "Filter.")
 			}
 		}
-	})
+	}))
 
-	forEachEngine(t, "are not dispatched, neither in this process nor in another", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are not dispatched, neither in this process nor in another", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 		p.die(t, db, "e1")
@@ -115,10 +115,10 @@ func TestDeadLetters(t *testing.T) {
 		heir.store(t, "e3")
 		heir.requireDispatched(t, "e3")
 		require.Equal(t, "row", stored(t, db, "e1"), before)
-	})
+	}))
 
 	// Wolverine 1593
-	forEachEngine(t, "are dispatched again when they are requeued, and have all attempts again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are dispatched again when they are requeued, and have all attempts again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(2))
 
 		for range 2 {
@@ -148,9 +148,9 @@ func TestDeadLetters(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "that another process has requeued are dispatched", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that another process has requeued are dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1", "e2", "e3")
 		p.die(t, db, "e1", "e2", "e3")
@@ -169,9 +169,9 @@ func TestDeadLetters(t *testing.T) {
 
 		awaitFinished(t, db, "e1", "e2", "e3")
 		db.RequireOnce(t, "e1", "e2", "e3")
-	})
+	}))
 
-	forEachEngine(t, "that are discarded are removed, and deliveries of their events are duplicates", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that are discarded are removed, and deliveries of their events are duplicates", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1", "e2")
 		p.die(t, db, "e1", "e2")
@@ -200,9 +200,9 @@ func TestDeadLetters(t *testing.T) {
 			require.OK(t, err)
 			require.Equal(t, "number without keys", n, 0)
 		}
-	})
+	}))
 
-	forEachEngine(t, "are also messages whose attempts never end, for example because they kill the process", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are also messages whose attempts never end, for example because they kill the process", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		var calls told
 
@@ -247,9 +247,9 @@ func TestDeadLetters(t *testing.T) {
 		}
 
 		require.Equal(t, "calls of the Dead hook", died, 1)
-	})
+	}))
 
-	forEachEngine(t, "are also stored messages that cannot be read, and these do not block others", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are also stored messages that cannot be read, and these do not block others", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.close(t)
@@ -264,9 +264,9 @@ func TestDeadLetters(t *testing.T) {
 		dead := testdb.Dead(t, heir)
 		require.Equal(t, "dead letters", len(dead), 1)
 		require.Equal(t, "id", dead[0].Event.ID, "e1")
-	})
+	}))
 
-	forEachEngine(t, "do not include messages in a newer format, which wait for a process that can read them", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not include messages in a newer format, which wait for a process that can read them", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.close(t)
@@ -277,7 +277,7 @@ func TestDeadLetters(t *testing.T) {
 		r := awaitRow(t, db, "e1", "e1 waits", func(r row) bool { return r.owner == "" && time.Until(r.due) > 30*time.Second })
 		require.Equal(t, "attempts", r.attempts, 0)
 		require.Equal(t, "last error", r.lastError, "stored message was written by a newer version of the library")
-	})
+	}))
 }
 
 // overwrite replaces the bytes of all stored messages. bytes is in hex.

@@ -17,7 +17,7 @@ import (
 func TestDispatch(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "has as many messages at a time as WithConcurrency says", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "has as many messages at a time as WithConcurrency says", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const concurrency = 3
 
 		p := start(t, db.New(t), inbox.WithConcurrency(concurrency), inbox.WithIngest(10), retryAtOnce)
@@ -76,9 +76,9 @@ func TestDispatch(t *testing.T) {
 
 		handlers.Wait()
 		awaitFinished(t, db, ids...)
-	})
+	}))
 
-	forEachEngine(t, "uses the message in memory if a handler is free", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "uses the message in memory if a handler is free", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		countLeases(t, db)
 
@@ -99,9 +99,9 @@ func TestDispatch(t *testing.T) {
 
 			return db.Count(t, "leases")-before <= messages/2
 		})
-	})
+	}))
 
-	forEachEngine(t, "begins with the oldest message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "begins with the oldest message", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(1))
 		p.store(t, "busy")
 
@@ -111,9 +111,9 @@ func TestDispatch(t *testing.T) {
 		busy.Ack()
 
 		p.requireDispatched(t, ids...)
-	})
+	}))
 
-	forEachEngine(t, "finds messages that become due while there is always a backlog", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "finds messages that become due while there is always a backlog", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const early = "early"
 
 		p := start(t, db.New(t), inbox.WithConcurrency(1))
@@ -137,9 +137,9 @@ func TestDispatch(t *testing.T) {
 			p.store(t, fmt.Sprintf("more%d", n))
 			msg.Ack()
 		}
-	})
+	}))
 
-	forEachEngine(t, "continues in another process with what the first did not dispatch, oldest first", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "continues in another process with what the first did not dispatch, oldest first", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ids := numbered("e", 20)
 		p1 := start(t, db.New(t), inbox.WithConcurrency(4))
 		p1.store(t, ids...)
@@ -156,9 +156,9 @@ func TestDispatch(t *testing.T) {
 
 		awaitFinished(t, db, ids...)
 		db.RequireOnce(t, ids...)
-	})
+	}))
 
-	forEachEngine(t, "is shared among processes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is shared among processes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ids := numbered("e", 20)
 		p1 := start(t, db.New(t), inbox.WithConcurrency(10))
 		p2 := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(10))
@@ -171,9 +171,9 @@ func TestDispatch(t *testing.T) {
 		}
 
 		db.RequireOnce(t, ids...)
-	})
+	}))
 
-	forEachEngine(t, "only has messages of the subscribed topic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "only has messages of the subscribed topic", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "order1")
 		p.close(t) // so that any process may lease it
@@ -197,10 +197,10 @@ func TestDispatch(t *testing.T) {
 		got := nextOf(t, subscribe(t, sub, orders))
 		require.Equal(t, "message", got.UUID, "order1")
 		got.Ack()
-	})
+	}))
 
 	// NServiceBus.NHibernate 117, MassTransit 3543
-	forEachEngine(t, "happens once for each consumer of a topic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "happens once for each consumer of a topic", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, consumers := db.New(t), []string{billing, "shipping"}
 
 		for _, consumer := range consumers {
@@ -234,10 +234,10 @@ func TestDispatch(t *testing.T) {
 		}
 
 		require.Equal(t, "messages left", unfinished(t, db), 0)
-	})
+	}))
 
 	// spring-modulith 1148
-	forEachEngine(t, "leases no more of a backlog than handlers are free", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "leases no more of a backlog than handlers are free", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithIngest(20))
 		sent := deliveries(numbered("e", 300)...)
 		p1.broker.send(t, orders, sent...)
@@ -255,7 +255,7 @@ func TestDispatch(t *testing.T) {
 				t.Errorf("%d messages are leased", n)
 			}
 		}
-	})
+	}))
 }
 
 func leasedNow(t testing.TB, db *testdb.DB) int {

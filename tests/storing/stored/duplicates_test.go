@@ -19,7 +19,7 @@ import (
 func TestDuplicates(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "that are stored together are all acked, and dispatched once", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that are stored together are all acked, and dispatched once", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithIngest(5))
 		sent := deliveries("e1", "e1", "e2", "e1", "first")
 
@@ -37,9 +37,9 @@ func TestDuplicates(t *testing.T) {
 
 		require.Equal(t, "number dispatched", len(got), 4)
 		requireRecorded(t, db, 4)
-	})
+	}))
 
-	forEachEngine(t, "of an event that is being handled, dead or completed are acked, and change nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of an event that is being handled, dead or completed are acked, and change nothing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var duplicates atomic.Int32
 
 		p := start(t, db.New(t, inbox.WithHooks(inbox.Hooks{
@@ -76,7 +76,7 @@ func TestDuplicates(t *testing.T) {
 		p.store(t, "e2")
 		p.requireDispatched(t, "e2")
 		requireRecorded(t, db, 2)
-	})
+	}))
 
 	// SQLite has one writer, for which all others wait.
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "of an event do not wait for a handler's open transaction", func(t *testing.T, db *testdb.DB) {
@@ -94,7 +94,7 @@ func TestDuplicates(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "that another process receives are acked, and not dispatched", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that another process receives are acked, and not dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t))
 		p1.store(t, "e1")
 		p1.requireDispatched(t, "e1")
@@ -105,9 +105,9 @@ func TestDuplicates(t *testing.T) {
 		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
 		p2.store(t, "e2")
 		requireRecorded(t, db, 2)
-	})
+	}))
 
-	forEachEngine(t, "that processes receive at the same time have one effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that processes receive at the same time have one effect", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ids := numbered("e", 40)
 
 		var sending, handlers sync.WaitGroup
@@ -138,9 +138,9 @@ func TestDuplicates(t *testing.T) {
 		awaitFinished(t, db, ids...)
 		db.RequireOnce(t, ids...)
 		requireRecorded(t, db, len(ids))
-	})
+	}))
 
-	forEachEngine(t, "are recognised between both modes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are recognised between both modes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, fixture.Consumer(billing),
 			fixture.Source("shop"))
 		p := start(t, ib)
@@ -159,5 +159,5 @@ func TestDuplicates(t *testing.T) {
 		_, err = handle(delivery("e2"))
 		require.OK(t, err)
 		db.RequireOnce(t, "e1", "e2")
-	})
+	}))
 }

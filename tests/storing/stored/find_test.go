@@ -17,7 +17,7 @@ import (
 func TestFind(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "returns the events that are on record, in the order of the given keys", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns the events that are on record, in the order of the given keys", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 		keys := []inbox.Key{eventKey("waiting1"), eventKey("nobody"), eventKey("done1"), eventKey("dead1"), eventKey("leased1")}
 		found := testdb.Entries(t, p, inbox.Filter{Keys: keys})
@@ -33,9 +33,9 @@ func TestFind(t *testing.T) {
 		require.Equal(t, "found of all", len(testdb.Entries(t, p, inbox.Filter{})), 6)
 		require.Equal(t, "found of a consumer", len(testdb.Entries(t, p, inbox.Filter{Consumer: "nobody"})), 0)
 		require.Equal(t, "found of a state", len(testdb.Entries(t, p, inbox.Filter{State: inbox.StateProcessed, Consumer: billing})), 1)
-	})
+	}))
 
-	forEachEngine(t, "returns those that wait, also if only their outputs are not published", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns those that wait, also if only their outputs are not published", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 		db.Exec(t, "UPDATE "+db.Table("inbox")+" SET processed_at = received_at WHERE event_id IN ('waiting1', 'dead1')")
 
@@ -46,18 +46,18 @@ func TestFind(t *testing.T) {
 
 		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET ordering_key = 1, due_at = NULL WHERE inbox_payloads.key = "+keyOf(db), "waiting1")
 		require.Equal(t, "waiting behind another of their ordering key", len(testdb.Entries(t, p, inbox.Filter{State: inbox.StateWaiting})), 1)
-	})
+	}))
 
-	forEachEngine(t, "finds events by their id alone", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "finds events by their id alone", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 		found := testdb.Entries(t, p, inbox.Filter{EventID: "waiting1"})
 		require.Equal(t, "found", len(found), 1)
 		require.Equal(t, "key", found[0].Key, eventKey("waiting1"))
 
 		require.Equal(t, "found of nobody", len(testdb.Entries(t, p, inbox.Filter{EventID: "nobody"})), 0)
-	})
+	}))
 
-	forEachEngine(t, "returns the outputs that are kept", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns the outputs that are kept", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, fixture.Consumer(billing),
 			fixture.Source(orders))
 		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return deliveries("o1", "o2"), nil })(delivery("e1"))
@@ -67,7 +67,7 @@ func TestFind(t *testing.T) {
 		require.Equal(t, "found", len(found), 1)
 		require.Equal(t, "outputs", len(found[0].Outputs), 2)
 		require.Equal(t, "the first", found[0].Outputs[0].UUID+string(found[0].Outputs[0].Payload), "o1payload of o1")
-	})
+	}))
 }
 
 func TestAllDeadLetters(t *testing.T) {
@@ -77,7 +77,7 @@ func TestAllDeadLetters(t *testing.T) {
 		return
 	}
 
-	forEachEngine(t, "returns all dead letters, from the oldest to the newest, if there is more than a page", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns all dead letters, from the oldest to the newest, if there is more than a page", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const letters = 450 // more than two pages
 
 		ib := db.New(t)
@@ -120,9 +120,9 @@ func TestAllDeadLetters(t *testing.T) {
 		}
 
 		require.Equal(t, "one more, and no further", got, letters+1)
-	})
+	}))
 
-	forEachEngine(t, "reads few at a time with their messages, which may be large", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "reads few at a time with their messages, which may be large", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(30)...)
 
@@ -138,9 +138,9 @@ func TestAllDeadLetters(t *testing.T) {
 		}
 
 		require.Equal(t, "read at a time", read, 20)
-	})
+	}))
 
-	forEachEngine(t, "lets the caller discard and requeue them meanwhile", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "lets the caller discard and requeue them meanwhile", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(210)...)
 
@@ -163,7 +163,7 @@ func TestAllDeadLetters(t *testing.T) {
 		require.Equal(t, "decided", decided, 210)
 		dead := testdb.Dead(t, ib)
 		require.Equal(t, "left", len(dead), 0)
-	})
+	}))
 }
 
 func eventKey(id string) inbox.Key {

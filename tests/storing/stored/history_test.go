@@ -62,7 +62,7 @@ func chargeWithoutCard(*message.Message) error { panic("no card") }
 func TestHistory(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "has each attempt and each requeue", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "has each attempt and each requeue", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(2))
 		begin := time.Now()
 
@@ -85,9 +85,9 @@ func TestHistory(t *testing.T) {
 		if r := e.History[0]; r.Duration <= 0 || r.At.Add(-r.Duration).Before(begin) || r.At.After(e.History[1].At) {
 			t.Errorf("the first attempt took %s and ended at %s", r.Duration, r.At)
 		}
-	})
+	}))
 
-	forEachEngine(t, "is bounded, and keeps its beginning and the operator's actions", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is bounded, and keeps its beginning and the operator's actions", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(20))
 		p.store(t, "e1")
 
@@ -109,9 +109,9 @@ func TestHistory(t *testing.T) {
 		require.Equal(t, "kept", []string{lines[0], lines[8], lines[9], lines[29]}, []string{"failed 1", "dead 20", "requeued 0", "dead 20"})
 		require.Equal(t, "payload", string(e.Message.Payload), "payload of e1")
 		require.Equal(t, "the row is bounded too", db.Int(t, "SELECT length(message) FROM "+db.Table("inbox_payloads")) < 30*2200, true)
-	})
+	}))
 
-	forSQLite(t, "has the stack trace of a panic", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "has the stack trace of a panic", func(t *testing.T, db *testdb.DB) {
 		ib, broker := db.New(t), running.NewBroker()
 		router := message.NewDefaultRouter(running.Log(t))
 
@@ -127,7 +127,7 @@ func TestHistory(t *testing.T) {
 		require.Equal(t, "first frame", filepath.Ext(function), ".chargeWithoutCard")
 	})
 
-	forSQLite(t, "tells of an attempt whose process died", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "tells of an attempt whose process died", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(5))
 		p.store(t, "e1")
 		p.failNext(t, db, errBroken)
@@ -138,7 +138,7 @@ func TestHistory(t *testing.T) {
 		require.Equal(t, "history", outline(p.details(t, "e1").History), []string{"failed 1", "lease expired 2", "failed 3"})
 	})
 
-	forSQLite(t, "keeps the root cause of a long error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "keeps the root cause of a long error", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
 		p.store(t, "e1")
 		p.failNext(t, db, fmt.Errorf("sending %s: no such host", strings.Repeat("ä\n", 5000)))
@@ -153,7 +153,7 @@ func TestHistory(t *testing.T) {
 func TestAttemptFromContext(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "has the number, the limit and the time of arrival", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "has the number, the limit and the time of arrival", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(2), inbox.WithStoreOnFailure())
 		begin := time.Now()
 
@@ -170,5 +170,5 @@ func TestAttemptFromContext(t *testing.T) {
 
 		_, ok = inbox.AttemptFromContext(t.Context())
 		require.Equal(t, "outside a handler", ok, false)
-	})
+	}))
 }

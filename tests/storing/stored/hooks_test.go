@@ -55,7 +55,7 @@ func (c *told) take() (calls []string) {
 func TestHooks(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are called once with the outcome of each message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are called once with the outcome of each message", pollingOften(func(t *testing.T, db *testdb.DB) {
 		for name, test := range map[string]struct {
 			handle func(ib *inbox.Inbox, msg *message.Message)
 			want   []string
@@ -97,9 +97,9 @@ func TestHooks(t *testing.T) {
 			p.close(t)
 			require.Equal(t, "hooks after "+name, calls.take(), test.want)
 		}
-	})
+	}))
 
-	forEachEngine(t, "are called once for each duplicate", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are called once for each duplicate", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var calls told
 
 		p := start(t, db.New(t, inbox.WithHooks(calls.hooks())), inbox.WithIngest(4))
@@ -110,13 +110,13 @@ func TestHooks(t *testing.T) {
 		p.store(t, "e3")
 		p.close(t)
 		require.Equal(t, "hooks", calls.take(), []string{"duplicate billing e1", "duplicate billing e1"})
-	})
+	}))
 }
 
 func TestTimed(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "is called for storing, handling and completing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is called for storing, handling and completing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var steps told
 
 		ib := db.New(t, inbox.WithHooks(inbox.Hooks{Timed: func(s inbox.Step) {
@@ -155,9 +155,9 @@ func TestTimed(t *testing.T) {
 			})
 			require.Equal(t, "steps of "+name, got, test.want)
 		}
-	})
+	}))
 
-	forEachEngine(t, "is called once for messages that were stored together", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is called once for messages that were stored together", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var steps told
 
 		p := start(t, db.New(t, inbox.WithHooks(inbox.Hooks{Timed: func(s inbox.Step) {
@@ -171,13 +171,13 @@ func TestTimed(t *testing.T) {
 		if len(steps.take()) == 0 {
 			t.Error("no step told of several events")
 		}
-	})
+	}))
 }
 
 func TestLeaseLost(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "is called once for a message that another process has taken over", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is called once for a message that another process has taken over", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var lost told
 
 		p := start(t, db.New(t, inbox.WithHooks(inbox.Hooks{
@@ -191,5 +191,5 @@ func TestLeaseLost(t *testing.T) {
 		msg.Nack()
 		p.close(t)
 		require.Equal(t, "leases lost", lost.take(), []string{"e1"})
-	})
+	}))
 }

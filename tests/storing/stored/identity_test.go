@@ -20,7 +20,7 @@ import (
 func TestIdentity(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "functions see the same message and context as with the middleware", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "functions see the same message and context as with the middleware", pollingOften(func(t *testing.T, db *testdb.DB) {
 		told := func(part string) func(*message.Message) string {
 			return func(msg *message.Message) string {
 				return fmt.Sprintf("%s of %s on %s for %s", part, msg.UUID,
@@ -59,9 +59,9 @@ func TestIdentity(t *testing.T) {
 
 		require.Equal(t, "event", inStore, inMiddleware)
 		require.Equal(t, "key", inbox.KeyOf(inStore), inbox.KeyOf(inMiddleware))
-	})
+	}))
 
-	forEachEngine(t, "the consumer is that of the subscriber, whatever WithConsumer and the router say", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "the consumer is that of the subscriber, whatever WithConsumer and the router say", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, fixture.Consumer("another"))
 		p := start(t, ib)
 		p.store(t, "e1")
@@ -77,9 +77,9 @@ func TestIdentity(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		requireRecorded(t, db, 1)
-	})
+	}))
 
-	forEachEngine(t, "an event keeps its identity when the functions have changed since it was stored", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an event keeps its identity when the functions have changed since it was stored", pollingOften(func(t *testing.T, db *testdb.DB) {
 		before := start(t, db.New(t))
 		before.store(t, "e1")
 		before.close(t)
@@ -96,7 +96,7 @@ func TestIdentity(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
 		requireRecorded(t, db, 1)
-	})
+	}))
 }
 
 func TestStoredBytes(t *testing.T) {
@@ -118,7 +118,7 @@ func TestStoredBytes(t *testing.T) {
 		{UUID: "01890a5d-ac96-774b-bcce-b302099a8057", Payload: []byte("timed")},
 	}
 
-	forEachEngine(t, "are the same after they were stored", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are the same after they were stored", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		sent := make(map[string]*message.Message)
 		events := make(map[string]inbox.Event)
@@ -164,9 +164,9 @@ func TestStoredBytes(t *testing.T) {
 		require.Equal(t, "time", events["01890a5d-ac96-774b-bcce-b302099a8057"].Time.UnixMilli(), int64(0x01890a5dac96))
 		another.close(t)
 		require.Equal(t, "messages left", unfinished(t, db), 0)
-	})
+	}))
 
-	forEachEngine(t, "are dispatched even if the topic's name cannot be stored as text", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are dispatched even if the topic's name cannot be stored as text", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p, topic := start(t, db.New(t)), "odd\x00\xff' topic"
 		messages := subscribe(t, p.subscriber, topic)
 
@@ -182,5 +182,5 @@ func TestStoredBytes(t *testing.T) {
 		awaitRelease(t, db, "e1")
 
 		require.Equal(t, "topic", testdb.Unfinished(t, p)[0].Topic, topic)
-	})
+	}))
 }

@@ -17,7 +17,7 @@ var errBroken = errors.New("broken")
 func TestInTx(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "commits its writes and the message's completion together", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "commits its writes and the message's completion together", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -34,7 +34,7 @@ func TestInTx(t *testing.T) {
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), true)
 		msg.Ack()
 		awaitFinished(t, db, "e1")
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "holds up no acks and nacks of other messages", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
@@ -96,7 +96,7 @@ func TestInTx(t *testing.T) {
 		p.requireDispatched(t, "k2", "k3")
 	})
 
-	forEachEngine(t, "rolls both back after an error, which it returns unchanged, and the message is tried again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "rolls both back after an error, which it returns unchanged, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
 		p.store(t, "e1")
 
@@ -114,10 +114,10 @@ func TestInTx(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
 	// watermill 579
-	forEachEngine(t, "rolls both back after a panic, and the message is tried again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "rolls both back after a panic, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
 		p.store(t, "e1")
 
@@ -144,9 +144,9 @@ func TestInTx(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "may be called again in the same attempt after an error", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "may be called again in the same attempt after an error", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -156,9 +156,9 @@ func TestInTx(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "is an error if it has succeeded before", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is an error if it has succeeded before", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -170,9 +170,9 @@ func TestInTx(t *testing.T) {
 			return errBroken
 		}), "second InTx", "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "completes the message even if that is nacked afterwards", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "completes the message even if that is nacked afterwards", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
 		p.store(t, "e1")
 
@@ -181,9 +181,9 @@ func TestInTx(t *testing.T) {
 		msg.Nack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "is not run again if the process dies between its commit and the ack", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is not run again if the process dies between its commit and the ack", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		require.OK(t, write(db, p.next(t), nil))
@@ -197,9 +197,9 @@ func TestInTx(t *testing.T) {
 		heir.store(t, "e2")
 		heir.requireDispatched(t, "e2")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "completes the message without effect after ErrSkip", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "completes the message without effect after ErrSkip", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
 		p.store(t, "e1")
 
@@ -211,9 +211,9 @@ func TestInTx(t *testing.T) {
 
 		p.store(t, "e1", "e2")
 		p.requireDispatched(t, "e2")
-	})
+	}))
 
-	forEachEngine(t, "with ErrSkip does not finish the message for a call after it that fails", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "with ErrSkip does not finish the message for a call after it that fails", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
 		p.store(t, "e1")
 
@@ -227,9 +227,9 @@ func TestInTx(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "can be nested, and each level is rolled back separately", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "can be nested, and each level is rolled back separately", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -243,9 +243,9 @@ func TestInTx(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "outer", "inner")
-	})
+	}))
 
-	forEachEngine(t, "puts its transaction into the message's context while it runs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "puts its transaction into the message's context while it runs", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -272,9 +272,9 @@ func TestInTx(t *testing.T) {
 		}))
 		requireTx(nil)
 		msg.Ack()
-	})
+	}))
 
-	forEachEngine(t, "runs AfterCommit functions after its commit, and drops those of a failed attempt", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "runs AfterCommit functions after its commit, and drops those of a failed attempt", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -300,10 +300,10 @@ func TestInTx(t *testing.T) {
 		require.OK(t, attempt("committed", nil))
 		require.Equal(t, "functions that ran", ran, []string{"committed"})
 		msg.Ack()
-	})
+	}))
 
 	// watermill 568, 669
-	forEachEngine(t, "continues when the message's context ends", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "continues when the message's context ends", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -327,9 +327,9 @@ func TestInTx(t *testing.T) {
 		msg.SetContext(ctx)
 		require.OK(t, write(db, msg, nil))
 		db.RequireOnce(t, "e1", "e2")
-	})
+	}))
 
-	forEachEngine(t, "returns an error if its function ends the transaction, and the message is tried again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns an error if its function ends the transaction, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
 		p.store(t, "e1")
 
@@ -348,12 +348,12 @@ func TestInTx(t *testing.T) {
 		require.OK(t, write(db, msg, nil))
 		msg.Ack()
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "returns an error for a nil function", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "returns an error for a nil function", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		require.ErrorNames(t, inbox.InTx(p.next(t).Context(), nil), "function")
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), false)
-	})
+	}))
 }

@@ -29,7 +29,7 @@ func TestLease(t *testing.T) {
 	t.Parallel()
 
 	// Wolverine 587
-	forEachEngine(t, "is renewed while a handler runs, for longer than one lease", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is renewed while a handler runs, for longer than one lease", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
 		p.store(t, "e1")
 
@@ -51,9 +51,9 @@ func TestLease(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "is renewed neither after the ack nor after the nack", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is renewed neither after the ack nor after the nack", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease, retryNever)
 		p.store(t, "e1", "e2")
 
@@ -70,9 +70,9 @@ func TestLease(t *testing.T) {
 		awaitRow(t, db, "e3", "a lease is renewed", func(r row) bool { return r.due.After(first) })
 		require.Equal(t, "next attempt", stored(t, db, failed.UUID).due, due)
 		require.Equal(t, "finished", isFinished(t, db, done.UUID), true)
-	})
+	}))
 
-	forEachEngine(t, "is not renewed if no handler takes the message: another process gets it, and the attempt does not count", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is not renewed if no handler takes the message: another process gets it, and the attempt does not count", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t), safeLease, inbox.WithConcurrency(3)) // whose messages nobody reads
 		p1.store(t, "e1", "e2")
 
@@ -85,9 +85,9 @@ func TestLease(t *testing.T) {
 		}
 
 		awaitFinished(t, db, "e1", "e2")
-	})
+	}))
 
-	forEachEngine(t, "does not count as an attempt, however often no handler takes the message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "does not count as an attempt, however often no handler takes the message", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithLease(time.Second), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 
@@ -113,9 +113,9 @@ func TestLease(t *testing.T) {
 		// With the default lease: a handler may get a message with only half of its lease left.
 		startBacklog(t, another(t, db).New(t), inbox.WithMaxAttempts(1)).requireDispatched(t, "e1")
 		awaitFinished(t, db, "e1")
-	})
+	}))
 
-	forEachEngine(t, "that another process has taken over ends the message's context, and InTx, ack and nack have no effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that another process has taken over ends the message's context, and InTx, ack and nack have no effect", pollingOften(func(t *testing.T, db *testdb.DB) {
 		for id, answer := range map[string]func(*message.Message) bool{
 			"acked": (*message.Message).Ack, "nacked": (*message.Message).Nack,
 		} {
@@ -136,9 +136,9 @@ func TestLease(t *testing.T) {
 		}
 
 		db.RequireOnce(t)
-	})
+	}))
 
-	forEachEngine(t, "ends the message's context, too, if the same process leases the message again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "ends the message's context, too, if the same process leases the message again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
 		p.store(t, "e1")
 
@@ -155,7 +155,7 @@ func TestLease(t *testing.T) {
 		again.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "is renewed in time although one renewal hangs", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithLease(15*time.Second))
@@ -223,7 +223,7 @@ func TestLease(t *testing.T) {
 		}
 	})
 
-	forEachEngine(t, "that another process has taken over makes the middleware return an error without running the handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that another process has taken over makes the middleware return an error without running the handler", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib)
 		p.store(t, "e1")
@@ -238,10 +238,10 @@ func TestLease(t *testing.T) {
 		})(msg)
 		require.ErrorIs(t, err, inbox.ErrLeaseLost)
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), false)
-	})
+	}))
 
 	// NServiceBus 5648, CAP 1144, watermill-kafka 30
-	forEachEngine(t, "expires if renewals fail, and only the process that takes the message over has an effect", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "expires if renewals fail, and only the process that takes the message over has an effect", pollingOften(func(t *testing.T, db *testdb.DB) {
 		slow := start(t, db.New(t), shortLease)
 		slow.store(t, "e1")
 
@@ -261,9 +261,9 @@ func TestLease(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		repair()
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "that has expired leaves no record of an event that failed, and was acked by a poison queue outside", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that has expired leaves no record of an event that failed, and was acked by a poison queue outside", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), shortLease, inbox.WithConcurrency(1)) // so that the message is not leased again
 		p.store(t, "e1")
 
@@ -280,9 +280,9 @@ func TestLease(t *testing.T) {
 		p.close(t)
 		require.Equal(t, "stored messages", unfinished(t, db), 0)
 		requireRecorded(t, db, 0)
-	})
+	}))
 
-	forEachEngine(t, "expires if the process dies; another process gets the message, and the attempt counts", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "expires if the process dies; another process gets the message, and the attempt counts", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.next(t)
@@ -297,9 +297,9 @@ func TestLease(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "that expires during the middleware's transaction cannot be taken over", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "that expires during the middleware's transaction cannot be taken over", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib, safeLease)
 		p.store(t, "e1")
@@ -323,7 +323,7 @@ func TestLease(t *testing.T) {
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1")
-	})
+	}))
 }
 
 // The worker measures its lease from the moment at which it asks for it, after the transaction has begun.

@@ -45,7 +45,7 @@ func requireLogged(t testing.TB, logger *watermill.CaptureLoggerAdapter, words .
 func TestLog(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "contains events' ids, and neither payloads nor metadata values", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "contains events' ids, and neither payloads nor metadata values", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const secret = "4111-1111-1111-1111"
 
 		logger := watermill.NewCaptureLogger()
@@ -96,9 +96,9 @@ func TestLog(t *testing.T) {
 		if strings.Contains(text, secret) {
 			t.Errorf("logged: %s", text)
 		}
-	})
+	}))
 
-	forEachEngine(t, "tells of a failed event that a poison queue outside has acked", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "tells of a failed event that a poison queue outside has acked", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib)
@@ -111,9 +111,9 @@ func TestLog(t *testing.T) {
 		p.close(t)
 
 		requireLogged(t, logger, "forgets a failed event", "e1", errBroken.Error())
-	})
+	}))
 
-	forEachEngine(t, "warns about two subscriptions that share a consumer's events", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "warns about two subscriptions that share a consumer's events", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib)
@@ -123,5 +123,5 @@ func TestLog(t *testing.T) {
 		subscribe(t, p.subscriber, orders)
 		requireLogged(t, logger, "second subscription", billing, orders)
 		require.Equal(t, "errors", len(errorsIn(logger)), 1)
-	})
+	}))
 }

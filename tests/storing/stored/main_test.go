@@ -18,19 +18,15 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m)
 }
 
-// forEachEngine runs fn on PostgreSQL and on SQLite, each time on a new database with an effects table.
-func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
+// pollingOften applies pollOften to the test's database.
+func pollingOften(test func(t *testing.T, db *testdb.DB)) testdb.Test {
+	return func(t *testing.T, db *testdb.DB) {
 		db.SetTiming(t, pollOften)
-		fn(t, db)
-	})
+		test(t, db)
+	}
 }
 
 func pollOften(d *timing.Durations) { d.Poll = 200 * time.Millisecond }
 
-// forSQLite runs fn on SQLite, for behaviour that does not depend on the engine.
-func forSQLite(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
-	t.Helper()
-	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, sentence, fn)
-}
+// onlySQLite is for behaviour that does not depend on the engine.
+var onlySQLite = []testdb.Engine{testdb.SQLite}

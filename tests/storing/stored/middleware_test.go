@@ -108,7 +108,7 @@ func invoicing(db *testdb.DB) message.HandlerFunc {
 func TestMiddleware(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "completes a stored message with the handler's writes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "completes a stored message with the handler's writes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		s := serve(t, db.New(t), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			return nil, write(db, msg, nil)
 		}, 0)
@@ -117,9 +117,9 @@ func TestMiddleware(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
-	forEachEngine(t, "completes a message that its handler acks itself, and forgets it if the handler then fails, so that it can be published again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "completes a message that its handler acks itself, and forgets it if the handler then fails, so that it can be published again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		s := serve(t, db.New(t, inbox.WithLogger(logger)), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			if err := write(db, msg, nil); err != nil {
@@ -143,7 +143,7 @@ func TestMiddleware(t *testing.T) {
 		s.requireRuns(t, 2)
 		db.RequireOnce(t, "acked")
 		requireLogged(t, logger, "lost an event", "failed", errBroken.Error())
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "lets other messages pass while a handler continues after its own ack", func(
 		t *testing.T, db *testdb.DB,
@@ -162,7 +162,7 @@ func TestMiddleware(t *testing.T) {
 		db.RequireOnce(t, "acked", "other")
 	})
 
-	forEachEngine(t, "rolls the handler's writes back after an error or a panic, and the message is tried again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "rolls the handler's writes back after an error or a panic, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		s := serve(t, db.New(t), func(run int, msg *message.Message) ([]*message.Message, error) {
 			if err := write(db, msg, nil); err != nil {
 				return nil, err
@@ -182,10 +182,10 @@ func TestMiddleware(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 3)
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
 	// The subscriber does not know that the event is processed.
-	forEachEngine(t, "publishes outputs again after the last attempt, even if the subscriber has a connection pool of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes outputs again after the last attempt, even if the subscriber has a connection pool of its own", pollingOften(func(t *testing.T, db *testdb.DB) {
 		// This claim reads the record, so MySQL's default level would repeat the handler for a new snapshot.
 		named, level := fixture.Consumer(billing), inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelReadCommitted})
 		s := serveBehind(t, another(t, db).New(t), db.New(t, named, level), func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -197,10 +197,10 @@ func TestMiddleware(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
-	})
+	}))
 
 	// MassTransit 3791, 4990
-	forEachEngine(t, "publishes outputs again if that has failed, without running the handler again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes outputs again if that has failed, without running the handler again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		s := serve(t, db.New(t), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			return invoicing(db)(msg)
 		}, 3, retryAtOnce, inbox.WithMaxAttempts(2)) // failed publishes do not count
@@ -218,9 +218,9 @@ func TestMiddleware(t *testing.T) {
 		}
 
 		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 0)
-	})
+	}))
 
-	forEachEngine(t, "publishes the outputs in another process if the first one dies between commit and publishing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes the outputs in another process if the first one dies between commit and publishing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib)
 		p.store(t, "e1")
@@ -244,9 +244,9 @@ func TestMiddleware(t *testing.T) {
 		}
 
 		require.Equal(t, "published", published, want)
-	})
+	}))
 
-	forEachEngine(t, "publishes in the transaction if WithOutbox is set", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "publishes in the transaction if WithOutbox is set", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) { return outbox{db, tx}, nil }))
 
 		s := serve(t, ib, func(run int, msg *message.Message) ([]*message.Message, error) {
@@ -264,9 +264,9 @@ func TestMiddleware(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "o1 to invoices")
 		require.Equal(t, "published by the router", len(s.invoices()), 0)
-	})
+	}))
 
-	forEachEngine(t, "completes the message without effect after ErrSkip", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "completes the message without effect after ErrSkip", pollingOften(func(t *testing.T, db *testdb.DB) {
 		s := serve(t, db.New(t), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			if err := write(db, msg, nil); err != nil {
 				return nil, err
@@ -281,10 +281,10 @@ func TestMiddleware(t *testing.T) {
 		s.requireRuns(t, 1)
 		db.RequireOnce(t)
 		require.Equal(t, "published", len(s.invoices()), 0)
-	})
+	}))
 
 	// watermill 568, 669
-	forEachEngine(t, "lets the handler finish and commit when the router closes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "lets the handler finish and commit when the router closes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
 		sub, err := ib.Subscriber(billing, b)
 		require.OK(t, err)
@@ -318,7 +318,7 @@ func TestMiddleware(t *testing.T) {
 		require.OK(t, require.Await(t, "the router to close", closed))
 		require.Eventually(t, "e1 is finished", func() bool { return isFinished(t, db, "e1") })
 		db.RequireOnce(t, "e1")
-	})
+	}))
 }
 
 // outbox is a publisher that writes to a table, in a transaction.

@@ -79,7 +79,7 @@ func TestOrder(t *testing.T) {
 	t.Parallel()
 
 	for name, processes := range map[string]int{"one process": 1, "two processes": 2} {
-		forEachEngine(t, "of a key is one at a time and as stored, with nacks, in "+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "of a key is one at a time and as stored, with nacks, in "+name, pollingOften(func(t *testing.T, db *testdb.DB) {
 			const keys, each = 5, 8
 
 			var ids []string
@@ -122,10 +122,10 @@ func TestOrder(t *testing.T) {
 			for key, done := range o.done {
 				require.Equal(t, "order of "+key, done, numbered(key, each))
 			}
-		})
+		}))
 	}
 
-	forEachEngine(t, "of a batch is that of its arrival", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of a batch is that of its arrival", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters)
 		awaitHeld, release := holdStores(t, db)
 
@@ -145,9 +145,9 @@ func TestOrder(t *testing.T) {
 		}
 
 		require.Equal(t, "order by key", order, map[string]string{"x": "1", "k": "312", "j": "21"})
-	})
+	}))
 
-	forEachEngine(t, "of a key holds while one of its messages waits for its next attempt", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of a key holds while one of its messages waits for its next attempt", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever)
 		p.store(t, "k1", "k2")
 		p.next(t).Nack()
@@ -159,19 +159,19 @@ func TestOrder(t *testing.T) {
 
 		setDue(t, db, "k1", -time.Second)
 		p.requireDispatched(t, "k1", "k2")
-	})
+	}))
 
-	forEachEngine(t, "is not held up by a dead message", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is not held up by a dead message", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, inbox.WithMaxAttempts(1))
 		p.store(t, "k1", "k2", "k3")
 		p.next(t).Nack()
 		p.requireDispatched(t, "k2", "k3")
 		awaitFinished(t, db, "k2", "k3")
 		require.Equal(t, "dead", stored(t, db, "k1").dead, true)
-	})
+	}))
 
 	// Wolverine 986
-	forEachEngine(t, "puts a requeued message behind the one that is being handled and before those stored later", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "puts a requeued message behind the one that is being handled and before those stored later", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, inbox.WithMaxAttempts(1))
 		p.store(t, "k1", "k2", "k3", "k4")
 		p.next(t).Nack()
@@ -195,9 +195,9 @@ func TestOrder(t *testing.T) {
 
 		k3.Ack()
 		p.requireDispatched(t, "k1", "k2", "k4", "k5")
-	})
+	}))
 
-	forEachEngine(t, "puts a requeued message before one that waits for its next attempt", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "puts a requeued message before one that waits for its next attempt", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever, inbox.WithMaxAttempts(2))
 		p.store(t, "k1", "k2")
 		p.next(t).Nack()
@@ -221,9 +221,9 @@ func TestOrder(t *testing.T) {
 		awaitRow(t, db, "k2", "k2 goes on with its pause", func(r row) bool { return r.owner == "" && time.Until(r.due) > time.Minute })
 		setDue(t, db, "k2", -time.Second)
 		p.requireDispatched(t, "k2")
-	})
+	}))
 
-	forEachEngine(t, "puts a requeued message first that was refused when it arrived, and goes on with those before it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "puts a requeued message first that was refused when it arrived, and goes on with those before it", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever)
 		p.store(t, "k1", "k2")
 		p.next(t).Nack()
@@ -242,17 +242,17 @@ func TestOrder(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "retried", n, 1)
 		p.requireDispatched(t, "k3", "k1", "k2")
-	})
+	}))
 
-	forEachEngine(t, "does not bind messages without a key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "does not bind messages without a key", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters)
 		p.store(t, "1", "2", "3")
 
 		together := map[string]bool{p.next(t).UUID: true, p.next(t).UUID: true, p.next(t).UUID: true} // none is answered
 		require.Equal(t, "messages in hand", len(together), 3)
-	})
+	}))
 
-	forEachEngine(t, "is of a topic: the same key on another is another", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is of a topic: the same key on another is another", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters)
 		refunds := subscribe(t, p.subscriber, "refunds")
 		p.store(t, "k1")
@@ -262,9 +262,9 @@ func TestOrder(t *testing.T) {
 		p.broker.send(t, "refunds", sent)
 		requireAcked(t, sent)
 		nextOf(t, refunds).Ack()
-	})
+	}))
 
-	forEachEngine(t, "of what was stored with keys is kept when the option is removed", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of what was stored with keys is kept when the option is removed", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t), byLetters)
 		ids := append(numbered("k", 5), numbered("j", 5)...)
 		p1.store(t, ids...)
@@ -287,7 +287,7 @@ func TestOrder(t *testing.T) {
 
 		require.Equal(t, "order by key", order, map[string]string{"k": "12345", "j": "12345"})
 		awaitFinished(t, db, append(ids, "k6")...)
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "goes on when the tables are emptied and count from 1 again", func(
 		t *testing.T, db *testdb.DB,
@@ -301,7 +301,7 @@ func TestOrder(t *testing.T) {
 		p.requireDispatched(t, "k1", "k2")
 	})
 
-	forEachEngine(t, "goes on after a process that died in the middle", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "goes on after a process that died in the middle", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t), byLetters)
 		p1.store(t, "k1", "k2", "k3")
 		p1.next(t)
@@ -313,9 +313,9 @@ func TestOrder(t *testing.T) {
 		p2.requireDispatched(t, "j1")
 		setDue(t, db, "k1", -time.Second)
 		p2.requireDispatched(t, "k1", "k2", "k3")
-	})
+	}))
 
-	forEachEngine(t, "of a key is one at a time while its messages die and are requeued, and none is forgotten", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of a key is one at a time while its messages die and are requeued, and none is forgotten", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const deaths = 60
 
 		var handlers sync.WaitGroup
@@ -355,5 +355,5 @@ func TestOrder(t *testing.T) {
 		}
 
 		db.RequireOnce(t, ids...)
-	})
+	}))
 }

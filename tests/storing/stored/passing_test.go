@@ -40,7 +40,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		require.Equal(t, "effects", db.Count(t, "effects"), 1)
 	}
 
-	forEachEngine(t, "when a middleware makes a new message of it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "when a middleware makes a new message of it", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
 		sub, err := ib.Subscriber(billing, b)
 		require.OK(t, err)
@@ -54,9 +54,9 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 				return h(decrypted)
 			}
 		}, ib.Middleware)
-	})
+	}))
 
-	forEachEngine(t, "with all of its parts, when a middleware makes several events of it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "with all of its parts, when a middleware makes several events of it", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
 		sub, err := ib.Subscriber(billing, b, retryAtOnce)
 		require.OK(t, err)
@@ -92,21 +92,21 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1-0", "e1-1", "e1-2")
 		require.Equal(t, "runs", int(runs.Load()), 4)
-	})
+	}))
 
-	forEachEngine(t, "when the middleware is of an inbox with a connection pool of its own", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "when the middleware is of an inbox with a connection pool of its own", pollingOften(func(t *testing.T, db *testdb.DB) {
 		b := newBroker()
 		sub, err := db.New(t).Subscriber(billing, b)
 		require.OK(t, err)
 
 		handle(t, db, sub, b, another(t, db).New(t).Middleware)
-	})
+	}))
 
 	for name, opts := range map[string][]inbox.Option{
 		"":                                   nil,
 		", and an option names the consumer": {fixture.Consumer(billing)},
 	} {
-		forEachEngine(t, "when the router knows its topic and its consumer by other names"+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "when the router knows its topic and its consumer by other names"+name, pollingOften(func(t *testing.T, db *testdb.DB) {
 			ib, b := db.New(t, opts...), newBroker()
 			sub, err := ib.Subscriber(billing, b)
 			require.OK(t, err)
@@ -123,10 +123,10 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 			awaitFinished(t, db, "e1")
 			db.RequireOnce(t, "e1")
 			requireRecorded(t, db, 1)
-		})
+		}))
 	}
 
-	forEachEngine(t, "when it is published on, in memory and with its context, and fails", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "when it is published on, in memory and with its context, and fails", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
 		sub, err := ib.Subscriber(billing, b, retryAtOnce)
 		require.OK(t, err)
@@ -167,7 +167,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 			return db.Count(t, "effects") == 1
 		})
 		require.Equal(t, "runs", int(runs.Load()), 2)
-	})
+	}))
 }
 
 // prefixed is a subscriber for a router that has an environment's name in front of each topic.
@@ -181,7 +181,7 @@ func (p prefixed) Subscribe(ctx context.Context, topic string) (<-chan *message.
 func TestAfterAnInterruptedInTxNothingIsWrittenOutsideOfTheTransaction(t *testing.T) {
 	t.Parallel()
 
-	forSQLite(t, "", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "", func(t *testing.T, db *testdb.DB) {
 		statement, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 

@@ -46,7 +46,7 @@ func (p *process) awaitPauses(t *testing.T, operator *inbox.Inbox) {
 func TestPause(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "has a consumer take no more messages, in every process, while storing goes on", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "has a consumer take no more messages, in every process, while storing goes on", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "running")
 		running := p.next(t)
@@ -102,9 +102,9 @@ func TestPause(t *testing.T) {
 		for range 3 {
 			require.Await(t, "a message that was stored during the pause", all)
 		}
-	})
+	}))
 
-	forSQLite(t, "has a consumer that stores only failures store all messages", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "has a consumer that stores only failures store all messages", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		require.OK(t, ib.Pause(t.Context(), billing))
 
@@ -120,7 +120,7 @@ func TestPause(t *testing.T) {
 func TestPauseNeedsAName(t *testing.T) {
 	t.Parallel()
 
-	forSQLite(t, "of a consumer", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "of a consumer", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		require.ErrorIs(t, ib.Pause(t.Context(), ""), inbox.ErrNoConsumer)
 		require.ErrorIs(t, ib.Resume(t.Context(), "a\x00b"), inbox.ErrNoConsumer)

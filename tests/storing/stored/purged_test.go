@@ -16,7 +16,7 @@ import (
 func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "is handled once, as a new event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is handled once, as a new event", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -27,9 +27,9 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 		msg.Ack()
 		db.RequireOnce(t, "e1")
 		db.AwaitEmptyQueue(t)
-	})
+	}))
 
-	forEachEngine(t, "is a dead letter if it fails", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "is a dead letter if it fails", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 
@@ -40,7 +40,7 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 		require.Eventually(t, "it is dead", func() bool {
 			return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")+" WHERE dead_at IS NOT NULL AND owner IS NULL") == 1
 		})
-	})
+	}))
 }
 
 // pg-transactional-outbox 4

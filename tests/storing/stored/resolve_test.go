@@ -17,7 +17,7 @@ import (
 func TestCancel(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "gives up waiting and delayed events, keeps them deduplicated, and frees their keys", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "gives up waiting and delayed events, keeps them deduplicated, and frees their keys", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever)
 		p.store(t, "a1", "a2", "a3")
 		requireChanged(t, 0, p.Cancel, "unknown")
@@ -36,9 +36,9 @@ func TestCancel(t *testing.T) {
 		p.store(t, "a1", "a2", "b1")
 		p.requireDispatched(t, "a3")
 		awaitFinished(t, db, "a1", "a2", "a3", "b1")
-	})
+	}))
 
-	forEachEngine(t, "fences a handler whose lease has expired", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "fences a handler whose lease has expired", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithLease(time.Hour))
 		p.store(t, "e1")
 
@@ -49,9 +49,9 @@ func TestCancel(t *testing.T) {
 		require.ErrorIs(t, write(db, stalled, nil), inbox.ErrLeaseLost)
 		require.Equal(t, "effects", len(db.Effects(t)), 0)
 		awaitFinished(t, db, "e1")
-	})
+	}))
 
-	forEachEngine(t, "leaves dead letters and unpublished outputs", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "leaves dead letters and unpublished outputs", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 		p.die(t, db, "e1")
@@ -63,9 +63,9 @@ func TestCancel(t *testing.T) {
 		msg.Nack()
 		awaitRelease(t, db, "e2")
 		requireChanged(t, 0, p.Cancel, "e1", "e2")
-	})
+	}))
 
-	forEachEngine(t, "counts exactly the events that no handler commits", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "counts exactly the events that no handler commits", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p, ids := start(t, db.New(t), byLetters), numbered("a", 40)
 		p.store(t, ids...)
 
@@ -98,7 +98,7 @@ func TestCancel(t *testing.T) {
 
 		awaitFinished(t, db, ids...)
 		db.RequireOnce(t, handled...)
-	})
+	}))
 }
 
 // dataSteps selects the steps other than the records of erasures.
@@ -109,7 +109,7 @@ func dataSteps(db *testdb.DB) string {
 func TestErase(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "leaves only the record", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "leaves only the record", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 		p.die(t, db, "e1")
@@ -138,9 +138,9 @@ func TestErase(t *testing.T) {
 		require.Equal(t, "e1 was handled", p.details(t, "e1").Resolution.Handled, true)
 		require.Equal(t, "e2 was handled", p.details(t, "e2").Resolution.Handled, false)
 		require.Equal(t, "rows after a redelivery", rows(), []int{2, 0, 0, 0})
-	})
+	}))
 
-	forEachEngine(t, "fences the step of a handler whose lease has expired", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "fences the step of a handler whose lease has expired", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithLease(time.Hour))
 		p.store(t, "e1")
 
@@ -153,7 +153,7 @@ func TestErase(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "result", string(result), "receipt")
 		require.Equal(t, "steps", p.details(t, "e1").Steps, nil)
-	})
+	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "fences a late step while it has not committed yet", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
@@ -187,7 +187,7 @@ func TestErase(t *testing.T) {
 		require.Equal(t, "steps", p.details(t, "e1").Steps, nil)
 	})
 
-	forEachEngine(t, "covers both keys of a dead letter that got its id from an edit", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "covers both keys of a dead letter that got its id from an edit", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t, inbox.WithEventID(func(msg *message.Message) string {
 			if string(msg.Payload) != "fixed" {
 				return ""
@@ -212,9 +212,9 @@ func TestErase(t *testing.T) {
 				require.Equal(t, table+" after erasing the "+id+" id", db.Int(t, "SELECT count(*) FROM "+table), 0)
 			}
 		}
-	})
+	}))
 
-	forSQLite(t, "names an event that a handler has, and erases the others", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "names an event that a handler has, and erases the others", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters)
 		p.store(t, "a1", "a2")
 
@@ -230,7 +230,7 @@ func TestErase(t *testing.T) {
 func TestRequeueEdited(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "keeps the identity and the original, and refuses an outdated edit", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "keeps the identity and the original, and refuses an outdated edit", pollingOften(func(t *testing.T, db *testdb.DB) {
 		byPayload := inbox.WithEventID(func(msg *message.Message) string { return strings.TrimPrefix(string(msg.Payload), "payload of ") })
 		p := start(t, db.New(t, byPayload), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
@@ -258,5 +258,5 @@ func TestRequeueEdited(t *testing.T) {
 		done := p.details(t, "e1")
 		require.Equal(t, "original", string(done.Original.Payload), "payload of e1")
 		require.Equal(t, "steps", done.Steps, nil)
-	})
+	}))
 }

@@ -35,7 +35,7 @@ func nackAndSee(t testing.TB, db *testdb.DB, msg *message.Message) (r row, atLea
 func TestRetry(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "pauses grow with each attempt, between half and all of it at random, up to the longest", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "pauses grow with each attempt, between half and all of it at random, up to the longest", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const initial, longest = 100 * time.Second, 300 * time.Second
 
 		p := start(t, db.New(t), inbox.WithBackoff(initial, longest))
@@ -66,9 +66,9 @@ func TestRetry(t *testing.T) {
 				setDue(t, db, id, -time.Second)
 			}
 		}
-	})
+	}))
 
-	forEachEngine(t, "pauses grow while a circuit breaker refuses a message, though its attempts do not count", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "pauses grow while a circuit breaker refuses a message, though its attempts do not count", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const initial, most = 10 * time.Millisecond, 100
 
 		refuses := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, gobreaker.ErrOpenState })
@@ -93,9 +93,9 @@ func TestRetry(t *testing.T) {
 		}
 
 		require.Equal(t, "attempts", stored(t, db, "e1").attempts, 1)
-	})
+	}))
 
-	forEachEngine(t, "a nacked message waits for its pause and then is dispatched again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a nacked message waits for its pause and then is dispatched again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithBackoff(200*time.Millisecond, 200*time.Millisecond))
 		p.store(t, "e1")
 
@@ -108,9 +108,9 @@ func TestRetry(t *testing.T) {
 
 		require.Equal(t, "payload", string(msg.Payload), "payload of e1")
 		require.Equal(t, "attempts", stored(t, db, "e1").attempts, 2)
-	})
+	}))
 
-	forEachEngine(t, "Requeue ends the pause of a message that waits, and touches none that is leased", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "Requeue ends the pause of a message that waits, and touches none that is leased", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(2))
 		p.store(t, "e1")
 		p.next(t).Nack()
@@ -133,9 +133,9 @@ func TestRetry(t *testing.T) {
 		msg.Nack()
 		require.Equal(t, "dead", awaitRelease(t, db, "e1").dead, true)
 		retry("dead", 1)
-	})
+	}))
 
-	forEachEngine(t, "Requeue keeps the order of a key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "Requeue keeps the order of a key", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters, retryNever)
 		p.store(t, "k1", "k2")
 		p.next(t).Nack()
@@ -146,10 +146,10 @@ func TestRetry(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "retried", n, 1)
 		p.requireDispatched(t, "k1", "k2")
-	})
+	}))
 
 	// MassTransit 4299
-	forEachEngine(t, "a message that waits holds no connection and no other message up", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message that waits holds no connection and no other message up", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithConcurrency(1))
 		ids := numbered("e", 5)
 		p.store(t, ids...)
@@ -163,9 +163,9 @@ func TestRetry(t *testing.T) {
 		}
 
 		require.Eventually(t, "no connection is in use", func() bool { return db.Stats().InUse == 0 })
-	})
+	}))
 
-	forEachEngine(t, "the last error that the middleware or InTx saw is kept", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "the last error that the middleware or InTx saw is kept", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib, retryNever)
 		p.store(t, "e1")
@@ -209,9 +209,9 @@ func TestRetry(t *testing.T) {
 		if !strings.Contains(panicked, "panic") {
 			t.Errorf("last error is %q", panicked)
 		}
-	})
+	}))
 
-	forEachEngine(t, "what a handler returns without the middleware is kept by RecordErrors", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "what a handler returns without the middleware is kept by RecordErrors", pollingOften(func(t *testing.T, db *testdb.DB) {
 		var c told
 
 		p := start(t, db.New(t, inbox.WithHooks(c.hooks())), retryNever)
@@ -243,9 +243,9 @@ func TestRetry(t *testing.T) {
 
 		_, err := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(message.NewMessage("e2", nil))
 		require.ErrorIs(t, err, errBroken) // of a message that is not stored
-	})
+	}))
 
-	forEachEngine(t, "a handler that ends its goroutine is called again", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a handler that ends its goroutine is called again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
 		p.store(t, "e1")
 
@@ -259,10 +259,10 @@ func TestRetry(t *testing.T) {
 		}()
 
 		require.Equal(t, "last error", awaitRelease(t, db, "e1").lastError, "handler ended its goroutine")
-	})
+	}))
 
 	// MassTransit 6006
-	forEachEngine(t, "one delivery counts as one attempt, however often it fails inside", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "one delivery counts as one attempt, however often it fails inside", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib, retryNever)
 		p.store(t, "e1")
@@ -279,13 +279,13 @@ func TestRetry(t *testing.T) {
 
 		msg.Nack()
 		require.Equal(t, "attempts", awaitRelease(t, db, "e1").attempts, 1)
-	})
+	}))
 }
 
 func TestManyFirstAttemptsThatFailTogether(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "do not keep the next ones from being leased", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "do not keep the next ones from being leased", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const messages = 20
 
 		logger := watermill.NewCaptureLogger()
@@ -311,13 +311,13 @@ func TestManyFirstAttemptsThatFailTogether(t *testing.T) {
 		}
 
 		require.Equal(t, "errors", len(logger.Captured()[watermill.ErrorLogLevel]), 0)
-	})
+	}))
 }
 
 func TestNackAfterInTx(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "repeats nothing, and is logged", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "repeats nothing, and is logged", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		p := start(t, db.New(t, inbox.WithLogger(logger)))
 		p.store(t, "e1")
@@ -332,5 +332,5 @@ func TestNackAfterInTx(t *testing.T) {
 			return len(lines) == 1 && strings.Contains(lines[0].Msg, "publish through Inbox.Publisher")
 		})
 		db.RequireOnce(t, "e1")
-	})
+	}))
 }

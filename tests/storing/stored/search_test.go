@@ -41,7 +41,7 @@ func search(t testing.TB, ib *inbox.Inbox, q inbox.MessageQuery) (calls []string
 func TestSearchAmongDeadLetters(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "finds literal text in errors and payloads", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "finds literal text in errors and payloads", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		testdb.Bury(t, ib, billing, orders, errors.New("No Such Host"), deliveries("e1", "e2")...)
 		testdb.Bury(t, ib, "mailer", orders, errBroken, message.NewMessage("e3", []byte("\xff\x00 Bär 100%_'")))
@@ -63,9 +63,9 @@ func TestSearchAmongDeadLetters(t *testing.T) {
 			_, _, err := ib.SearchMessages(t.Context(), bad)
 			require.ErrorNames(t, err, "MessageQuery.")
 		}
-	})
+	}))
 
-	forSQLite(t, "stops after 5,000 dead letters, and continues at the cursor", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "stops after 5,000 dead letters, and continues at the cursor", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		testdb.Bury(t, ib, billing, orders, errBroken, delivery("e1"))
 		db.Exec(t, `WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000)

@@ -17,7 +17,7 @@ import (
 func TestSettings(t *testing.T) {
 	t.Parallel()
 
-	forSQLite(t, "that make no sense are errors that name the option", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "that make no sense are errors that name the option", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 
 		for _, bad := range []struct {
@@ -50,7 +50,7 @@ func TestSettings(t *testing.T) {
 		}
 	})
 
-	forSQLite(t, "at the ends of their ranges are accepted, and the last of two equal options wins", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "at the ends of their ranges are accepted, and the last of two equal options wins", func(t *testing.T, db *testdb.DB) {
 		for _, opts := range [][]inbox.SubscriberOption{
 			{inbox.WithConcurrency(1), inbox.WithIngest(1), inbox.WithLease(100 * time.Millisecond), inbox.WithMaxAttempts(1)},
 			{inbox.WithConcurrency(10_000), inbox.WithIngest(1_000), inbox.WithLease(24 * time.Hour), inbox.WithBackoff(time.Nanosecond, 720*time.Hour)},
@@ -68,7 +68,7 @@ func TestSettings(t *testing.T) {
 		require.Equal(t, "leased", leasedNow(t, db), 2)
 	})
 
-	forSQLite(t, "need a consumer that can be stored as it is", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "need a consumer that can be stored as it is", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 
 		_, err := ib.Subscriber("", newBroker())
@@ -90,12 +90,12 @@ func TestSettings(t *testing.T) {
 		}
 	})
 
-	forSQLite(t, "need a subscriber", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "need a subscriber", func(t *testing.T, db *testdb.DB) {
 		_, err := db.New(t).Subscriber(billing, nil)
 		require.ErrorNames(t, err, "subscriber", billing, "nil")
 	})
 
-	forSQLite(t, "of the broker's topic are initialized as without the inbox", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "of the broker's topic are initialized as without the inbox", func(t *testing.T, db *testdb.DB) {
 		b := &initialized{broker: newBroker()}
 		sub, err := db.New(t).Subscriber(billing, b)
 		require.OK(t, err)
@@ -112,7 +112,7 @@ func TestSettings(t *testing.T) {
 		require.OK(t, plain.(message.SubscribeInitializer).SubscribeInitialize(orders))
 	})
 
-	forSQLite(t, "of all open subscribers of a consumer must be the same", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "of all open subscribers of a consumer must be the same", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		open := func(opts ...inbox.SubscriberOption) (message.Subscriber, error) {
 			return ib.Subscriber(billing, newBroker(), opts...)
@@ -148,7 +148,7 @@ func TestSettings(t *testing.T) {
 		require.OK(t, different.Close())
 	})
 
-	forEachEngine(t, "without tables have Subscribe return ErrNotMigrated and take nothing from the broker", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "without tables have Subscribe return ErrNotMigrated and take nothing from the broker", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.NewUnmigrated(t)
 
 		b := newBroker()
@@ -167,7 +167,7 @@ func TestSettings(t *testing.T) {
 		b.send(t, orders, sent)
 		requireAcked(t, sent)
 		nextOf(t, messages).Ack()
-	})
+	}))
 }
 
 // initialized is a broker that has something to initialize.

@@ -44,7 +44,7 @@ func mixed(t testing.TB, db *testdb.DB) *process {
 func TestStats(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "count the unfinished events of each consumer by state", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "count the unfinished events of each consumer by state", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 
 		b := newBroker()
@@ -86,9 +86,9 @@ func TestStats(t *testing.T) {
 			{Consumer: "archive", Leased: 1},
 			{Consumer: billing, Received: 2, Leased: 1, Waiting: 1, Dead: 1},
 		})
-	})
+	}))
 
-	forEachEngine(t, "know of no consumer when all is done, and of one with dead letters alone no age", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "know of no consumer when all is done, and of one with dead letters alone no age", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 		p.requireDispatched(t, "e1")
@@ -104,9 +104,9 @@ func TestStats(t *testing.T) {
 		stats, err = p.Stats(t.Context())
 		require.OK(t, err)
 		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Dead: 1}})
-	})
+	}))
 
-	forEachEngine(t, "tell the age of an event that its handler has put off", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "tell the age of an event that its handler has put off", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -121,9 +121,9 @@ func TestStats(t *testing.T) {
 		if stats.Consumers[0].OldestUnprocessed == 0 {
 			t.Error("it has none")
 		}
-	})
+	}))
 
-	forEachEngine(t, "take a lease that has ended for an attempt that waits", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "take a lease that has ended for an attempt that waits", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.next(t)
@@ -136,13 +136,13 @@ func TestStats(t *testing.T) {
 
 		stats.Consumers[0].OldestUnprocessed = 0
 		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Waiting: 1}})
-	})
+	}))
 }
 
 func TestStale(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "are events that are neither processed nor dead, oldest first, with their messages", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are events that are neither processed nor dead, oldest first, with their messages", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 
 		stale := testdb.Unfinished(t, p)
@@ -164,17 +164,17 @@ func TestStale(t *testing.T) {
 		}
 
 		require.Equal(t, "next attempt of what is leased", stale[1].NextAttemptAt, time.Time{})
-	})
+	}))
 
-	forEachEngine(t, "are not younger than the age", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "are not younger than the age", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
 		require.Equal(t, "old", len(testdb.Entries(t, p, inbox.Filter{OlderThan: time.Hour})), 0)
 		require.Equal(t, "of any age", len(testdb.Entries(t, p, inbox.Filter{})), 1)
-	})
+	}))
 
-	forEachEngine(t, "of missing tables is ErrNotMigrated, as with Stats", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of missing tables is ErrNotMigrated, as with Stats", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.NewUnmigrated(t)
 
 		for _, state := range []inbox.State{"", inbox.StateReceived, inbox.StateDead} {
@@ -189,13 +189,13 @@ func TestStale(t *testing.T) {
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
 		_, err = ib.Discard(t.Context(), inbox.Key{})
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
-	})
+	}))
 }
 
 func TestStatsOfTables(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "tell of their size, which grows, also by what Once keeps", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "tell of their size, which grows, also by what Once keeps", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t, fixture.Consumer(billing)))
 		size := func() int64 {
 			if db.Engine.Dialect == inbox.MySQL { // whose figures are older otherwise
@@ -233,5 +233,5 @@ func TestStatsOfTables(t *testing.T) {
 		if kept := size(); kept < after+900_000 {
 			t.Errorf("%d bytes, and %d with a result of 1 MB more", after, kept)
 		}
-	})
+	}))
 }

@@ -41,7 +41,7 @@ func TestStore(t *testing.T) {
 	t.Parallel()
 
 	for name, paused := range map[string]bool{"": false, ", also while a consumer that stores only failures is paused": true} {
-		forEachEngine(t, "messages in flight together become one transaction"+name, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, "messages in flight together become one transaction"+name, pollingOften(func(t *testing.T, db *testdb.DB) {
 			ib, opts := db.New(t), []inbox.SubscriberOption{inbox.WithIngest(30), inbox.WithConcurrency(40)}
 			if paused {
 				require.OK(t, ib.Pause(t.Context(), billing))
@@ -65,10 +65,10 @@ func TestStore(t *testing.T) {
 			if n := db.Int(t, "SELECT count(DISTINCT "+transaction+") FROM "+db.Table("inbox")); n > 4 {
 				t.Errorf("%d transactions for 31 messages", n)
 			}
-		})
+		}))
 	}
 
-	forEachEngine(t, "of one transaction leave each message its own bytes", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "of one transaction leave each message its own bytes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithIngest(30), inbox.WithConcurrency(5))
 		p.store(t, "e7")
 
@@ -94,17 +94,17 @@ func TestStore(t *testing.T) {
 		}
 
 		require.Equal(t, "payloads", got, payloads)
-	})
+	}))
 
-	forEachEngine(t, "no message is acked before the commit", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "no message is acked before the commit", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		sent := deliveries("e1")
 
 		sendTogether(t, db, p, sent...) // which looks
 		requireAcked(t, sent...)
-	})
+	}))
 
-	forEachEngine(t, "a stored event is on record as not processed until its message is acked", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a stored event is on record as not processed until its message is acked", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -114,9 +114,9 @@ func TestStore(t *testing.T) {
 
 		msg.Ack()
 		awaitFinished(t, db, "e1")
-	})
+	}))
 
-	forEachEngine(t, "an ack of the broker's message does not end the message that is dispatched", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "an ack of the broker's message does not end the message that is dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		sent := delivery("e1")
 		p.broker.send(t, orders, sent)
@@ -126,9 +126,9 @@ func TestStore(t *testing.T) {
 		require.Equal(t, "answered", isAnswered(msg), false)
 		require.OK(t, msg.Context().Err())
 		require.Equal(t, "payload", string(msg.Payload), "payload of e1")
-	})
+	}))
 
-	forEachEngine(t, "the row says who is to handle what", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "the row says who is to handle what", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		msg := delivery("e1")
 		msg.Metadata = message.Metadata{"event_source": "shop", "event_type": "OrderPlaced"}
@@ -142,5 +142,5 @@ func TestStore(t *testing.T) {
 		ev, ok := inbox.EventFromContext(p.next(t).Context())
 		require.Equal(t, "has an event", ok, true)
 		require.Equal(t, "event", ev, inbox.Event{Consumer: billing, Source: "shop", ID: "e1", Type: "OrderPlaced"})
-	})
+	}))
 }

@@ -25,7 +25,7 @@ func TestStoreFailure(t *testing.T) {
 	t.Parallel()
 
 	// watermill 184, 192, 265
-	forEachEngine(t, "a message without an id becomes a dead letter, and is logged", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message without an id becomes a dead letter, and is logged", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(4))
 		good, bad := deliveries("e1", "e2"), delivery("")
@@ -35,9 +35,9 @@ func TestStoreFailure(t *testing.T) {
 		requireRecorded(t, db, 4)
 		requireLogged(t, logger, inbox.ErrNoEventID.Error(), billing, orders)
 		require.Equal(t, "dead letters", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")+" WHERE dead_at IS NOT NULL"), 1)
-	})
+	}))
 
-	forEachEngine(t, "a function of the user's that panics makes a dead letter of its message alone", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a function of the user's that panics makes a dead letter of its message alone", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		id := func(msg *message.Message) string {
 			if msg.UUID == "bad" {
@@ -61,9 +61,9 @@ func TestStoreFailure(t *testing.T) {
 		requireRecorded(t, db, 5)
 		requireLogged(t, logger, "cannot parse")
 		requireLogged(t, logger, "no key")
-	})
+	}))
 
-	forEachEngine(t, "a message that is too large is nacked alone, with the limit in the log", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message that is too large is nacked alone, with the limit in the log", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(4))
 		good, bad := deliveries("e1", "e2"), message.NewMessage("bad", huge[:])
@@ -81,9 +81,9 @@ func TestStoreFailure(t *testing.T) {
 		}
 
 		requireLogged(t, logger, "bad", fmt.Sprint(len(huge)), fmt.Sprint(limit))
-	})
+	}))
 
-	forEachEngine(t, "a message that the database refuses is nacked alone, with the reason in the log", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message that the database refuses is nacked alone, with the reason in the log", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(8))
 		refuse(t, db, "INSERT", "inbox", "NEW.event_id = 'bad'")
@@ -95,7 +95,7 @@ func TestStoreFailure(t *testing.T) {
 		requireNacked(t, bad)
 		requireRecorded(t, db, 7)
 		requireLogged(t, logger, "refused by a trigger")
-	})
+	}))
 
 	// requireNothingLost sends messages that cannot be stored, and again once they can.
 	requireNothingLost := func(t *testing.T, p *process, db *testdb.DB, repair func()) {
@@ -113,7 +113,7 @@ func TestStoreFailure(t *testing.T) {
 		awaitFinished(t, db, ids...)
 	}
 
-	forEachEngine(t, "a commit that fails nacks the messages and loses nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a commit that fails nacks the messages and loses nothing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 		failing, repair := failCommits(t, db)
 		logger := watermill.NewCaptureLogger()
@@ -122,17 +122,17 @@ func TestStoreFailure(t *testing.T) {
 		if len(errorsIn(logger)) == 0 {
 			t.Error("nothing is logged")
 		}
-	})
+	}))
 
 	// camel 24809
-	forEachEngine(t, "a table that is away for a while loses nothing", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a table that is away for a while loses nothing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithIngest(3))
 
 		db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" RENAME TO away")
 		requireNothingLost(t, p, db, func() { db.Exec(t, "ALTER TABLE "+db.Table("away")+" RENAME TO inbox") })
-	})
+	}))
 
-	forEachEngine(t, "a database that cannot be reached has everything nacked, and another process stores it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a database that cannot be reached has everything nacked, and another process stores it", pollingOften(func(t *testing.T, db *testdb.DB) {
 		unreachable := another(t, db)
 		p1, p2 := start(t, unreachable.New(t), inbox.WithIngest(3)), start(t, db.New(t))
 
@@ -144,9 +144,9 @@ func TestStoreFailure(t *testing.T) {
 		requireNacked(t, refused...)
 		p2.store(t, ids...)
 		p2.requireDispatched(t, ids...)
-	})
+	}))
 
-	forEachEngine(t, "a broker that refuses the subscription is an error, and one that ends by itself ends the messages", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a broker that refuses the subscription is an error, and one that ends by itself ends the messages", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithLogger(logger))
 		refusal := errors.New("no such queue")
@@ -172,7 +172,7 @@ func TestStoreFailure(t *testing.T) {
 		}
 
 		requireLogged(t, logger, "the broker's", orders)
-	})
+	}))
 }
 
 // refusing is a broker that lets nobody subscribe.

@@ -31,7 +31,7 @@ func requireBlocked(t testing.TB, db *testdb.DB, ids ...string) {
 func TestStrictOrder(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "a dead letter blocks its key, and no other key, until it succeeds", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a dead letter blocks its key, and no other key, until it succeeds", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startStrict(t, db.New(t))
 		p.store(t, "a1", "a2")
 		p.die(t, db, "a1")
@@ -55,9 +55,9 @@ func TestStrictOrder(t *testing.T) {
 
 		requireChanged(t, 1, p.Requeue, "a1")
 		p.requireDispatched(t, "a1", "a3")
-	})
+	}))
 
-	forEachEngine(t, "deleting the dead letter releases the key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "deleting the dead letter releases the key", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startStrict(t, db.New(t))
 		p.store(t, "a1", "a2", "a3", "a4")
 		p.die(t, db, "a1")
@@ -70,9 +70,9 @@ func TestStrictOrder(t *testing.T) {
 		_, err := p.Forget(t.Context(), p.details(t, "a3").Event)
 		require.OK(t, err)
 		p.requireDispatched(t, "a4")
-	})
+	}))
 
-	forEachEngine(t, "retention does not release the key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "retention does not release the key", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startStrict(t, db.New(t, inbox.WithDeadLetterRetention(time.Hour)))
 		p.store(t, "a1", "a2", "1")
 		p.die(t, db, "a1", "1")
@@ -84,9 +84,9 @@ func TestStrictOrder(t *testing.T) {
 		t.Cleanup(upkeep.Wait)
 		awaitFinished(t, db, "1")
 		require.Equal(t, "a1 blocks", p.details(t, "a1").Blocking, true)
-	})
+	}))
 
-	forEachEngine(t, "a message without an id blocks only later messages, and keeps its place when it gets an id", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a message without an id blocks only later messages, and keeps its place when it gets an id", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startStrict(t, db.New(t, inbox.WithEventID(func(msg *message.Message) string {
 			if string(msg.Payload) == "payload of a3" {
 				return ""
@@ -104,9 +104,9 @@ func TestStrictOrder(t *testing.T) {
 		require.OK(t, p.RequeueEdited(t.Context(), e.Key, e.Revision, []byte("fixed")))
 		p.requireDispatched(t, "a3", "a4")
 		awaitFinished(t, db, "a3", "a4")
-	})
+	}))
 
-	forEachEngine(t, "a copy of the inbox keeps the block and the history", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "a copy of the inbox keeps the block and the history", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := startStrict(t, db.New(t))
 		p.store(t, "a1")
 		p.die(t, db, "a1")
@@ -120,9 +120,9 @@ func TestStrictOrder(t *testing.T) {
 		p.store(t, "a2")
 		requireBlocked(t, target, "a2")
 		require.Equal(t, "history", outline(p.details(t, "a1").History), []string{"dead 1"})
-	})
+	}))
 
-	forSQLite(t, "requires an ordering key", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, onlySQLite, "requires an ordering key", func(t *testing.T, db *testdb.DB) {
 		_, err := db.New(t).Subscriber(billing, newBroker(), inbox.WithStrictOrder())
 		require.ErrorNames(t, err, "WithStrictOrder", "WithOrderingKey")
 	})
