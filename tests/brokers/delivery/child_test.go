@@ -3,8 +3,6 @@ package delivery
 import (
 	"bufio"
 	"context"
-	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 )
 
 // childVariable is set in processes that run a consumer instead of the tests. It contains the childSpec.
@@ -27,10 +25,9 @@ const childVariable = "INBOX_TEST_BROKERS_CHILD"
 // childSpec configures a consumer's process. The process reads the ids of events to publish from its standard input,
 // one per line, and ends when that is closed. It prints what happens on its standard output.
 type childSpec struct {
+	process.Database
+
 	Route   route
-	Engine  testdb.Engine
-	DSN     string
-	Inbox   string // table
 	Effects string // table
 	Output  route  // without a topic, the handler returns nothing
 	// Hang is the step at which the process stops for ever, for the event after HangAfter others.
@@ -47,22 +44,10 @@ const (
 	afterCommit  point = "after_commit"  // outputs are not published, and the message is not acked
 )
 
-// childMain runs the consumer, and returns the exit code.
-func childMain(spec string) int {
-	c := &childProcess{log: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, nil)))}
+func runChild(spec childSpec) error {
+	c := &childProcess{childSpec: spec, log: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, nil)))}
 
-	err := json.Unmarshal([]byte(spec), &c.childSpec)
-	if err == nil {
-		err = c.run()
-	}
-
-	if err != nil {
-		c.log.Error("Child failed", err, nil)
-
-		return 1
-	}
-
-	return 0
+	return c.run()
 }
 
 type childProcess struct {
@@ -73,7 +58,7 @@ type childProcess struct {
 }
 
 func (c *childProcess) run() error {
-	db, err := sql.Open(c.Engine.Driver, c.DSN)
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
@@ -82,7 +67,7 @@ func (c *childProcess) run() error {
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib, err := inbox.New(db, c.Engine.Dialect, inbox.WithTable(c.Inbox), inbox.WithLogger(c.log), inbox.WithHooks(inbox.Hooks{
+	ib, err := db.NewInbox(inbox.WithLogger(c.log), inbox.WithHooks(inbox.Hooks{
 		Processed: func(_ context.Context, ev inbox.Event) {
 			c.hangAt(afterCommit, ev.ID)
 			c.tell("processed", ev.ID)

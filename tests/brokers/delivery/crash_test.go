@@ -94,7 +94,7 @@ func TestTwoProcessesShareTheWorkAndOneIsKilled(t *testing.T) {
 }
 
 // backlog returns the number of published messages that no process has acked.
-func (f *fixture) backlog(processes ...*process) int {
+func (f *fixture) backlog(processes ...*consumerProcess) int {
 	acked := 0
 	for _, p := range processes {
 		acked += p.told.acked()
@@ -104,7 +104,7 @@ func (f *fixture) backlog(processes ...*process) int {
 }
 
 // sendTwice publishes every event in two messages: to the broker, or to each process if the broker is part of it.
-func (f *fixture) sendTwice(t *testing.T, events []string, processes ...*process) {
+func (f *fixture) sendTwice(t *testing.T, events []string, processes ...*consumerProcess) {
 	t.Helper()
 
 	for range 2 {
@@ -131,7 +131,7 @@ func (f *fixture) publishFor(t *testing.T, n int) {
 }
 
 // awaitDuplicateOf waits until the process has received an event that was handled before.
-func (p *process) awaitDuplicateOf(t *testing.T, event string) {
+func (p *consumerProcess) awaitDuplicateOf(t *testing.T, event string) {
 	t.Helper()
 	await(t, "the redelivery of "+event, func() bool { return p.told.duplicatesOf(event) > 0 })
 }

@@ -13,15 +13,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestMain(m *testing.M) {
-	if spec, ok := os.LookupEnv(childVariable); ok {
-		os.Exit(childMain(spec))
-	}
-
+	process.Main(childVariable, runChild)
 	running.SetParallel(12)
 
 	if !servers.CanStart { // the tests use the shared PostgreSQL server

@@ -19,7 +19,7 @@ func TestDatabaseThatIsDownForAWhile(t *testing.T) {
 
 	var (
 		fixtures  []*fixture
-		processes []*process
+		processes []*consumerProcess
 	)
 
 	for _, b := range brokers {

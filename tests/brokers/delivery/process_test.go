@@ -14,12 +14,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// process is a consumer in a child process, which can be killed.
-type process struct {
+// consumerProcess is a consumer in a child process, which can be killed.
+type consumerProcess struct {
 	told    *tally      // by the hooks of its inbox
 	hanging chan string // the event at which it hangs
 
@@ -37,11 +38,11 @@ type process struct {
 // after a number of others, unless the step is nowhere. If out is set, its handler returns messages to that topic.
 //
 // A broker that is part of the process starts empty, so its producer publishes everything again.
-func (f *fixture) startProcess(t *testing.T, hang point, after int, out *outputs) *process {
+func (f *fixture) startProcess(t *testing.T, hang point, after int, out *outputs) *consumerProcess {
 	t.Helper()
 
 	spec := childSpec{
-		Route: f.route, Engine: f.db.Engine, DSN: f.db.DSN, Inbox: f.db.Inbox(), Effects: f.db.Table("effects"),
+		Database: process.DatabaseOf(f.db), Route: f.route, Effects: f.db.Table("effects"),
 		Hang: hang, HangAfter: int64(after),
 	}
 	if out != nil {
@@ -58,7 +59,7 @@ func (f *fixture) startProcess(t *testing.T, hang point, after int, out *outputs
 		t.Fatal(err)
 	}
 
-	p := &process{told: newTally(), hanging: make(chan string, 1000), stderr: new(running.Output), outputs: out}
+	p := &consumerProcess{told: newTally(), hanging: make(chan string, 1000), stderr: new(running.Output), outputs: out}
 	p.cmd = exec.Command(self)
 	races := filepath.Join(t.TempDir(), "race")
 	p.cmd.Env = append(os.Environ(), childVariable+"="+string(encoded), "GORACE="+os.Getenv("GORACE")+" exitcode=0 log_path="+races)
@@ -128,7 +129,7 @@ func requireNoRaces(t *testing.T, logPath string) {
 }
 
 // listen counts what the process prints.
-func (p *process) listen(stdout io.Reader) {
+func (p *consumerProcess) listen(stdout io.Reader) {
 	for lines := bufio.NewScanner(stdout); lines.Scan(); {
 		what, about, _ := strings.Cut(lines.Text(), " ")
 
@@ -153,7 +154,7 @@ func (p *process) listen(stdout io.Reader) {
 }
 
 // send makes the process publish events to its route, repeating each until the broker has confirmed it.
-func (p *process) send(t *testing.T, events ...string) {
+func (p *consumerProcess) send(t *testing.T, events ...string) {
 	t.Helper()
 
 	for _, event := range events {
@@ -164,7 +165,7 @@ func (p *process) send(t *testing.T, events ...string) {
 }
 
 // kill sends SIGKILL, as the kernel does when memory runs out.
-func (p *process) kill(t *testing.T) {
+func (p *consumerProcess) kill(t *testing.T) {
 	t.Helper()
 
 	p.ended = true
@@ -182,7 +183,7 @@ func (p *process) kill(t *testing.T) {
 }
 
 // stop makes the process close its router and end.
-func (p *process) stop(t *testing.T) {
+func (p *consumerProcess) stop(t *testing.T) {
 	t.Helper()
 
 	p.ended = true

@@ -3,9 +3,7 @@ package prefetch_test
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"os"
-	"os/exec"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -15,9 +13,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // childVariable is set in processes that run a consumer instead of the tests. It contains the child.
@@ -25,21 +22,18 @@ const childVariable = "INBOX_TEST_PREFETCH_CHILD"
 
 // child configures a consumer's process. It kills itself after a number of events, while others are in flight.
 type child struct {
+	process.Database
+
 	Broker, Addr, Topic string
-	DSN, Inbox, Insert  string
+	Insert              string
 	KillAfter           int64
 	Many                bool // the handler gets all messages of a transaction
 	BeforeCommit        bool
 	Ordered             bool // with batching and ordering keys
 }
 
-func runChild(encoded string) error {
-	var c child
-	if err := json.Unmarshal([]byte(encoded), &c); err != nil {
-		return err
-	}
-
-	db, err := sql.Open(testdb.PQ.Driver, c.DSN)
+func runChild(c child) error {
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
@@ -52,7 +46,7 @@ func runChild(encoded string) error {
 		batching = 32
 	}
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(c.Inbox), inbox.WithBatching(batching))
+	ib, err := db.NewInbox(inbox.WithBatching(batching))
 	if err != nil {
 		return err
 	}
@@ -115,24 +109,11 @@ func (r *route) kill(w *work, c child) {
 	w.Helper()
 
 	c.Broker, c.Addr, c.Topic = r.broker, r.addr, r.topic
-	c.DSN, c.Inbox, c.Insert = w.db.DSN, w.db.Inbox(), w.insert
+	c.Database = process.DatabaseOf(w.db)
+	c.Insert = w.insert
 
-	encoded, err := json.Marshal(c)
-	require.OK(w, err)
-
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childVariable+"="+string(encoded))
-	cmd.Stderr = os.Stderr
-	require.OK(w, servers.StartTied(cmd, syscall.SIGKILL))
-
-	killed := make(chan error, 1)
-
-	go func() { killed <- cmd.Wait() }()
-
-	_ = require.Await(w, "the consumer to be killed", killed) // always returns an error, because the process was killed
-
-	status, _ := cmd.ProcessState.Sys().(syscall.WaitStatus)
-	require.Equal(w, "how it ended", status.Signal(), syscall.SIGKILL)
+	consumer := process.Start(w, childVariable, c)
+	require.Equal(w, "how it ended", consumer.AwaitEnd(w), "signal: killed")
 }
 
 func TestAConsumerThatIsKilled(t *testing.T) {

@@ -2,7 +2,6 @@ package prefetch_test
 
 import (
 	"context"
-	"database/sql"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -21,6 +20,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -37,8 +37,10 @@ const (
 
 // victim is a service with WithStoreOnFailure and a prefetch of 256, whose process dies whenever it handles the killer.
 type victim struct {
+	process.Database
+
 	Subscriber, Addr, Topic string
-	DSN, Inbox, Insert      string
+	Insert                  string
 }
 
 func (v victim) subscriber() (initializingSubscriber, error) {
@@ -58,13 +60,8 @@ func (v victim) subscriber() (initializingSubscriber, error) {
 	return wmamqp.NewSubscriber(config, watermill.NopLogger{})
 }
 
-func runVictim(encoded string) error {
-	var v victim
-	if err := json.Unmarshal([]byte(encoded), &v); err != nil {
-		return err
-	}
-
-	db, err := sql.Open(testdb.PQ.Driver, v.DSN)
+func runVictim(v victim) error {
+	db, err := v.Open()
 	if err != nil {
 		return err
 	}
@@ -72,7 +69,7 @@ func runVictim(encoded string) error {
 	db.SetMaxOpenConns(8)
 	db.SetMaxIdleConns(8)
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(v.Inbox), inbox.WithLogger(watermill.NopLogger{}))
+	ib, err := db.NewInbox(inbox.WithLogger(watermill.NopLogger{}))
 	if err != nil {
 		return err
 	}
@@ -151,7 +148,7 @@ func TestAMessageThatKillsTheProcessCostsNoOtherItsDeliveries(t *testing.T) {
 			broker, _, _ := strings.Cut(subscriber, " ")
 			r, w := newRoute(t, broker, address(t, broker)), newWork(t)
 			r.topic += "-limited"
-			v := victim{subscriber, r.addr, r.topic, w.db.DSN, w.db.Inbox(), w.insert}
+			v := victim{process.DatabaseOf(w.db), subscriber, r.addr, r.topic, w.insert}
 
 			sub, err := v.subscriber()
 			require.OK(t, err)

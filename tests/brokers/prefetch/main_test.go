@@ -4,33 +4,20 @@ package prefetch_test
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestMain(m *testing.M) {
-	for variable, run := range map[string]func(string) error{childVariable: runChild, victimVariable: runVictim} {
-		encoded := os.Getenv(variable)
-		if encoded == "" {
-			continue
-		}
-
-		if err := run(encoded); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-
-		os.Exit(0)
-	}
-
+	process.Main(childVariable, runChild)
+	process.Main(victimVariable, runVictim)
 	running.SetParallel(8)
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }

@@ -69,28 +69,24 @@ func (k killable) eachDeath(t *testing.T, every int, prepare func(n int), work f
 
 const childVariable = "INBOX_TEST_PARTITIONS_CHILD"
 
-// childSpec configures a process that creates and drops partitions until it is killed.
-type childSpec struct {
-	DSN, Table string
-}
-
-func (c childSpec) run() error {
-	pool, err := sql.Open(testdb.PQ.Driver, c.DSN)
+// keepPartitionsForEver is a process that creates and drops partitions until it is killed.
+func keepPartitionsForEver(database process.Database) error {
+	db, err := database.Open()
 	if err != nil {
 		return err
 	}
 
-	tables, err := store.ParseTables(c.Table)
+	tables, err := store.ParseTables(db.Inbox())
 	if err != nil {
 		return err
 	}
 
 	for {
-		db := store.New(pool, postgres.Engine{}, tables, store.Settings{Logger: watermill.NopLogger{}, Period: day})
+		fresh := store.New(db.DB, postgres.Engine{}, tables, store.Settings{Logger: watermill.NopLogger{}, Period: day})
 
 		fmt.Println("begins")
 
-		if err := upkeepOf(db, 30*day).KeepPartitions(context.Background()); err != nil {
+		if err := upkeepOf(fresh, 30*day).KeepPartitions(context.Background()); err != nil {
 			return err
 		}
 	}
@@ -105,7 +101,7 @@ func TestSIGKILL(t *testing.T) {
 		load := startLoad(t, db, ib, db.NewUnmigrated(t, consumer))
 
 		kill := func() {
-			child := process.Start(t, childVariable, childSpec{db.DSN, db.Inbox()})
+			child := process.Start(t, childVariable, process.DatabaseOf(db))
 			require.Equal(t, "the child", require.Await(t, "the child to work", child.Lines), "begins")
 
 			until := load.count() + rand.N(20)

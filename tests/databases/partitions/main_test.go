@@ -30,7 +30,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	process.Main(childVariable, childSpec.run)
+	process.Main(childVariable, keepPartitionsForEver)
 	leaks.Verify(m)
 }
 

@@ -2,7 +2,6 @@ package upkeep_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"testing"
@@ -25,19 +24,14 @@ func newMessage(id string) *message.Message {
 
 const childVariable = "INBOX_TEST_UPKEEP_CHILD"
 
-// childSpec configures a process that does the upkeep, and hangs in its archive function.
-type childSpec struct {
-	Driver, DSN, Table string
-	Dialect            inbox.Dialect
-}
-
-func (c childSpec) run() error {
-	db, err := sql.Open(c.Driver, c.DSN)
+// hangInArchive is a process that does the upkeep, and hangs in its archive function.
+func hangInArchive(database process.Database) error {
+	db, err := database.Open()
 	if err != nil {
 		return err
 	}
 
-	ib, err := inbox.New(db, c.Dialect, inbox.WithTable(c.Table), inbox.WithRetention(time.Hour),
+	ib, err := db.NewInbox(inbox.WithRetention(time.Hour),
 		inbox.WithArchive(func(context.Context, []inbox.Entry) error {
 			fmt.Println("archiving")
 			select {}
@@ -65,7 +59,7 @@ func TestLeader(t *testing.T) {
 		s.process(t, "e1", "e2")
 		s.makeOld(t, 2*time.Hour)
 
-		children[i] = process.Start(t, childVariable, childSpec{engine.Driver, db.DSN, db.Inbox(), engine.Dialect})
+		children[i] = process.Start(t, childVariable, process.DatabaseOf(db))
 		require.Equal(t, "the child is", require.Await(t, "the child to work", children[i].Lines), "archiving")
 		fixture.StartUpkeep(t, s.Inbox)
 

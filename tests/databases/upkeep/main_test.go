@@ -12,7 +12,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	process.Main(childVariable, childSpec.run)
+	process.Main(childVariable, hangInArchive)
 	leaks.Verify(m)
 }
 

@@ -27,7 +27,7 @@ type Process struct {
 }
 
 // Start starts a process. It receives spec as JSON.
-func Start(t *testing.T, variable string, spec any) *Process {
+func Start(t testing.TB, variable string, spec any) *Process {
 	t.Helper()
 
 	encoded, err := json.Marshal(spec)
@@ -73,33 +73,33 @@ func Start(t *testing.T, variable string, spec any) *Process {
 }
 
 // Stop closes the standard input, and waits for the process to end.
-func (p *Process) Stop(t *testing.T) {
+func (p *Process) Stop(t testing.TB) {
 	t.Helper()
 	require.OK(t, p.stdin.Close())
 	require.Equal(t, "end", p.AwaitEnd(t), "exit status 0")
 }
 
 // Kill sends SIGKILL, as the kernel does when memory runs out.
-func (p *Process) Kill(t *testing.T) {
+func (p *Process) Kill(t testing.TB) {
 	t.Helper()
 	require.OK(t, p.cmd.Process.Kill())
 	require.Equal(t, "end", p.AwaitEnd(t), "signal: killed")
 }
 
 // Freeze sends SIGSTOP. The process's connections stay open, but it does not answer.
-func (p *Process) Freeze(t *testing.T) {
+func (p *Process) Freeze(t testing.TB) {
 	t.Helper()
 	require.OK(t, p.cmd.Process.Signal(syscall.SIGSTOP))
 }
 
 // Thaw lets a frozen process continue.
-func (p *Process) Thaw(t *testing.T) {
+func (p *Process) Thaw(t testing.TB) {
 	t.Helper()
 	require.OK(t, p.cmd.Process.Signal(syscall.SIGCONT))
 }
 
 // AwaitEnd waits for the process to end by itself, and returns how it did, such as "exit status 1".
-func (p *Process) AwaitEnd(t *testing.T) string {
+func (p *Process) AwaitEnd(t testing.TB) string {
 	t.Helper()
 	require.Await(t, "the end of the process", p.ended)
 

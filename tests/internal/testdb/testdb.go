@@ -292,8 +292,13 @@ func (db *DB) New(t testing.TB, opts ...inbox.Option) *inbox.Inbox {
 func (db *DB) NewUnmigrated(t testing.TB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox())}, opts...)...)
+	ib, err := db.NewInbox(opts...)
 	require.OK(t, err)
 
 	return ib
+}
+
+// NewInbox is NewUnmigrated for a child process, which has no test to fail.
+func (db *DB) NewInbox(opts ...inbox.Option) (*inbox.Inbox, error) {
+	return inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox())}, opts...)...)
 }

@@ -114,9 +114,9 @@ func TestRecovery(t *testing.T) {
 const childVariable = "INBOX_TEST_PUBLISHING_CHILD"
 
 type childSpec struct {
-	Driver, DSN, Table string
-	Dialect            inbox.Dialect
-	Direct             bool // the middleware alone
+	process.Database
+
+	Direct bool // the middleware alone
 }
 
 // killer is a publisher that kills its process.
@@ -133,12 +133,12 @@ func (killer) Publish(string, ...*message.Message) error {
 
 // dieInPublish commits an event, and dies before its message is published.
 func dieInPublish(spec childSpec) error {
-	db, err := sql.Open(spec.Driver, spec.DSN)
+	db, err := spec.Open()
 	if err != nil {
 		return err
 	}
 
-	ib, err := inbox.New(db, spec.Dialect, append(billingOfOrders, inbox.WithTable(spec.Table))...)
+	ib, err := db.NewInbox(billingOfOrders...)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func dieInPublish(spec childSpec) error {
 func crashInPublish(t *testing.T, db *testdb.DB, direct bool) {
 	t.Helper()
 
-	child := process.Start(t, childVariable, childSpec{Driver: db.Engine.Driver, DSN: db.DSN, Table: db.Inbox(), Dialect: db.Engine.Dialect, Direct: direct})
+	child := process.Start(t, childVariable, childSpec{Database: process.DatabaseOf(db), Direct: direct})
 	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
 }
 

@@ -74,7 +74,7 @@ func isReported(ctx context.Context, ib *inbox.Inbox) bool {
 func startAs(t *testing.T, db *testdb.DB, r role) *process.Process {
 	t.Helper()
 
-	return process.Start(t, serviceVariable, serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect, r})
+	return process.Start(t, serviceVariable, serviceSpec{process.DatabaseOf(db), r})
 }
 
 func TestAConsumerWithoutAProcess(t *testing.T) {

@@ -3,7 +3,6 @@ package cli_test
 import (
 	"bytes"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"net/http"
@@ -41,21 +40,21 @@ func fallSilentSoon(d *timing.Durations) {
 }
 
 type serviceSpec struct {
-	Driver, DSN, Table string
-	Dialect            inbox.Dialect
-	Role               role // of a service under the middleware alone; empty for an idle subscriber
+	process.Database
+
+	Role role // of a service under the middleware alone; empty for an idle subscriber
 }
 
 // runService is an idle service in a process of its own.
 func runService(spec serviceSpec) error {
 	timing.Set(nil, fallSilentSoon)
 
-	db, err := sql.Open(spec.Driver, spec.DSN)
+	db, err := spec.Open()
 	if err != nil {
 		return err
 	}
 
-	ib, err := inbox.New(db, spec.Dialect, inbox.WithTable(spec.Table))
+	ib, err := db.NewInbox()
 	if err != nil {
 		return err
 	}
@@ -129,7 +128,7 @@ func TestAKilledService(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "is reported until another process takes over", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		spec := serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect, ""}
+		spec := serviceSpec{process.DatabaseOf(db), ""}
 
 		s.awaitStatus(t, "1ms", done, "No process has reported")
 

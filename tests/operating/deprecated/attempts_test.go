@@ -2,9 +2,8 @@ package deprecated_test
 
 import (
 	"context"
-	"encoding/json"
 	"os"
-	"os/exec"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -13,6 +12,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -106,30 +107,42 @@ func TestWithMaxAttempts_as_an_option_of_New(t *testing.T) {
 	})
 }
 
+const childVariable = "INBOX_TEST_CRASH_IN"
+
+var crashGuard = []inbox.Option{inbox.WithMaxAttempts(2), inbox.WithCrashGuard()}
+
+// dieInHandler is a process that is killed while it handles e1.
+func dieInHandler(database process.Database) error {
+	db, err := database.Open()
+	if err != nil {
+		return err
+	}
+
+	identity := []inbox.Option{fixture.Consumer("billing"), fixture.Source("orders")}
+
+	ib, err := db.NewInbox(slices.Concat(running.Batching(), crashGuard, identity)...)
+	if err != nil {
+		return err
+	}
+
+	if err := ib.Migrate(context.Background()); err != nil {
+		return err
+	}
+
+	return deliver(ib, newMessage("e1"), func(*message.Message) error {
+		return syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	})
+}
+
 func TestWithCrashGuard(t *testing.T) {
 	t.Parallel()
 
-	const childDatabase = "INBOX_TEST_CRASH_IN"
-
-	opts := []inbox.Option{inbox.WithMaxAttempts(2), inbox.WithCrashGuard()}
-
-	if encoded := os.Getenv(childDatabase); encoded != "" {
-		var db testdb.DB
-
-		require.OK(t, json.Unmarshal([]byte(encoded), &db))
-		ib := newInbox(t, testdb.Reopen(t, db.Engine, db.DSN, db.Schema), opts...)
-		t.Fatal(deliver(ib, newMessage("e1"), func(*message.Message) error { return syscall.Kill(os.Getpid(), syscall.SIGKILL) }))
-	}
-
 	testdb.ForEachDialect(t, "a message that kills the process becomes a dead letter", func(t *testing.T, db *testdb.DB) {
-		ib := newInbox(t, db, opts...)
-		encoded, err := json.Marshal(db)
-		require.OK(t, err)
+		ib := newInbox(t, db, crashGuard...)
 
 		for range 2 {
-			child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestWithCrashGuard$")
-			child.Env = append(os.Environ(), childDatabase+"="+string(encoded))
-			require.ErrorNames(t, child.Run(), "killed")
+			child := process.Start(t, childVariable, process.DatabaseOf(db))
+			require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
 		}
 
 		require.OK(t, deliver(ib, newMessage("e1"), succeed))

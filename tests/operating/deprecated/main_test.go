@@ -12,11 +12,15 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestMain(m *testing.M) { leaks.Verify(m) }
+func TestMain(m *testing.M) {
+	process.Main(childVariable, dieInHandler)
+	leaks.Verify(m)
+}
 
 var errDeclined = errors.New("card declined")
 

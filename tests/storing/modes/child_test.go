@@ -2,17 +2,14 @@ package modes_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/storing/modes/broker"
 )
 
@@ -21,10 +18,11 @@ const childVariable = "INBOX_TEST_MODES_CHILD"
 
 // childSpec configures a service's process.
 type childSpec struct {
-	Engine, DSN, Schema string
-	Topic, Invoices     broker.Topic
-	Mode                mode
-	ByInTx              bool
+	process.Database
+
+	Topic, Invoices broker.Topic
+	Mode            mode
+	ByInTx          bool
 	// Hang is the step at which the process stops for ever, for the event after HangAfter others. It prints a line when
 	// it does.
 	Hang      point
@@ -41,9 +39,7 @@ const (
 )
 
 func (c childSpec) run() error {
-	engine := testdb.All[slices.IndexFunc(testdb.All, func(e testdb.Engine) bool { return e.Name == c.Engine })]
-
-	db, err := sql.Open(engine.Driver, c.DSN)
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
@@ -63,7 +59,7 @@ func (c childSpec) run() error {
 	}
 
 	s := &service{
-		DB: &testdb.DB{DB: db, Engine: engine, DSN: c.DSN, Schema: c.Schema}, mode: c.Mode,
+		DB: db, mode: c.Mode,
 		sub: sub, pub: pub, topic: c.Topic.Name, publishTo: c.Invoices.Name, handlerName: billing,
 	}
 	handler := byTx(s.DB)

@@ -103,7 +103,7 @@ func newKilled(t *testing.T, db *testdb.DB, b broker.Broker) *killed {
 	s := &killed{
 		world: &world{DB: db},
 		spec: childSpec{
-			Engine: db.Engine.Name, DSN: db.DSN, Schema: db.Schema, Topic: b.NewTopic(t), Invoices: b.NewTopic(t),
+			Database: process.DatabaseOf(db), Topic: b.NewTopic(t), Invoices: b.NewTopic(t),
 		},
 	}
 	sub, err := s.spec.Invoices.Subscriber()

@@ -2,7 +2,6 @@ package onfailure_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -24,19 +23,19 @@ const crashVariable = "INBOX_TEST_CRASH_CHILD"
 
 // crashSpec configures a process that handles stored messages, and exits in the handler of each killer.
 type crashSpec struct {
-	Engine      testdb.Engine
-	DSN, Schema string
+	process.Database
+
 	MaxAttempts int
 	Killers     []string
 }
 
 func (c crashSpec) run() error {
-	pool, err := sql.Open(c.Engine.Driver, c.DSN)
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
 
-	s := &station{DB: &testdb.DB{DB: pool, Engine: c.Engine, Schema: c.Schema}, plain: true, runs: make(map[string]int)}
+	s := &station{DB: db, plain: true, runs: make(map[string]int)}
 	s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 		if slices.Contains(c.Killers, msg.UUID) {
 			os.Exit(3)
@@ -45,7 +44,7 @@ func (c crashSpec) run() error {
 		return nil, nil
 	}
 
-	if s.inbox, err = inbox.New(pool, c.Engine.Dialect, inbox.WithTable(s.Inbox()), inbox.WithLogger(watermill.NopLogger{})); err != nil {
+	if s.inbox, err = db.NewInbox(inbox.WithLogger(watermill.NopLogger{})); err != nil {
 		return err
 	}
 
@@ -81,7 +80,7 @@ func TestMessageThatKillsTheProcess(t *testing.T) {
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL, testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
 			s, spec := newStation(t, db), spec
-			spec.Engine, spec.DSN, spec.Schema = db.Engine, db.DSN, db.Schema
+			spec.Database = process.DatabaseOf(db)
 			ids := s.storeBacklog(t, 40)
 
 			child := process.Start(t, crashVariable, spec)

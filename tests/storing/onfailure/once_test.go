@@ -2,7 +2,6 @@ package onfailure_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -150,20 +149,21 @@ const childVariable = "INBOX_TEST_STEPS_CHILD"
 
 // childSpec configures a process that handles one stored event in three steps, and stops for ever at one place.
 type childSpec struct {
-	Engine            testdb.Engine
-	DSN, Table, Calls string
-	StopAt            int
+	process.Database
+
+	Calls  string
+	StopAt int
 }
 
 // run writes a line to a file for each call, as another service would note it.
 func (c childSpec) run() error {
-	db, err := sql.Open(c.Engine.Driver, c.DSN)
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
 
-	s := &station{DB: &testdb.DB{DB: db, Engine: c.Engine}}
-	if s.inbox, err = inbox.New(db, c.Engine.Dialect, inbox.WithTable(c.Table)); err != nil {
+	s := &station{DB: db}
+	if s.inbox, err = db.NewInbox(); err != nil {
 		return err
 	}
 
@@ -255,12 +255,12 @@ func TestSIGKILLBetweenAnyTwoSteps(t *testing.T) {
 		calls := t.TempDir() + "/calls"
 
 		for place := 1; place <= 4; place++ {
-			child := process.Start(t, childVariable, childSpec{db.Engine, db.DSN, db.Inbox(), calls, place})
+			child := process.Start(t, childVariable, childSpec{process.DatabaseOf(db), calls, place})
 			require.Equal(t, "the child", require.Await(t, "the child", child.Lines), "stopped")
 			child.Kill(t)
 		}
 
-		child := process.Start(t, childVariable, childSpec{db.Engine, db.DSN, db.Inbox(), calls, 0})
+		child := process.Start(t, childVariable, childSpec{process.DatabaseOf(db), calls, 0})
 		require.Equal(t, "the child", require.Await(t, "the child", child.Lines), "done")
 		child.Kill(t)
 

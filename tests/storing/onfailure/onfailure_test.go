@@ -30,7 +30,7 @@ import (
 func TestMain(m *testing.M) {
 	process.Main(childVariable, childSpec.run)
 	process.Main(crashVariable, crashSpec.run)
-	process.Main(holdVariable, holdSpec.run)
+	process.Main(holdVariable, holdBehindFailure)
 	process.Main(poisonVariable, poisonSpec.run)
 	running.SetParallel(8)
 	leaks.Verify(m)

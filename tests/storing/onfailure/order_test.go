@@ -2,7 +2,6 @@ package onfailure_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -204,19 +203,14 @@ func TestOrderSurvivesFailuresAndPauses(t *testing.T) {
 
 const holdVariable = "INBOX_TEST_HOLD_CHILD"
 
-// holdSpec configures a process in which a1 fails, and a2 is stored behind it.
-type holdSpec struct {
-	Engine      testdb.Engine
-	DSN, Schema string
-}
-
-func (c holdSpec) run() error {
-	pool, err := sql.Open(c.Engine.Driver, c.DSN)
+// holdBehindFailure is a process in which a1 fails, and a2 is stored behind it.
+func holdBehindFailure(database process.Database) error {
+	db, err := database.Open()
 	if err != nil {
 		return err
 	}
 
-	ib, err := inbox.New(pool, c.Engine.Dialect, inbox.WithTable(c.Schema+".inbox"), inbox.WithLogger(watermill.NopLogger{}))
+	ib, err := db.NewInbox(inbox.WithLogger(watermill.NopLogger{}))
 	if err != nil {
 		return err
 	}
@@ -248,7 +242,7 @@ func TestKeyIsStillHeldAfterSIGKILL(t *testing.T) {
 		s := newShop(t, db)
 		db.New(t)
 
-		child := process.Start(t, holdVariable, holdSpec{db.Engine, db.DSN, db.Schema})
+		child := process.Start(t, holdVariable, process.DatabaseOf(db))
 		require.Equal(t, "the child's output", require.Await(t, "the child's acks", child.Lines), "acked")
 		child.Kill(t)
 

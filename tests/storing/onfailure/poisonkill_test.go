@@ -2,7 +2,6 @@ package onfailure_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -26,8 +25,7 @@ const poisonVariable = "INBOX_TEST_POISON_CHILD"
 
 // poisonSpec configures a process whose events all fail. It is also the poison topic's publisher.
 type poisonSpec struct {
-	Engine      testdb.Engine
-	DSN, Schema string
+	process.Database
 
 	Arrivals        []string // the ids that the broker delivers
 	DiesInHandler   bool
@@ -66,18 +64,17 @@ func (p poisonSpec) Publish(topic string, messages ...*message.Message) error {
 func (poisonSpec) Close() error { return nil }
 
 func (p poisonSpec) run() error {
-	pool, err := sql.Open(p.Engine.Driver, p.DSN)
+	db, err := p.Open()
 	if err != nil {
 		return err
 	}
 
-	timing.Set(pool, func(d *timing.Durations) {
+	timing.Set(db.DB, func(d *timing.Durations) {
 		d.Poll = 20 * time.Millisecond
 		d.Resend = 300 * time.Millisecond
 	})
 
-	ib, err := inbox.New(pool, p.Engine.Dialect, inbox.WithTable(p.Schema+".inbox"),
-		inbox.WithLogger(watermill.NopLogger{}))
+	ib, err := db.NewInbox(inbox.WithLogger(watermill.NopLogger{}))
 	if err != nil {
 		return err
 	}
@@ -124,7 +121,7 @@ func TestPoisonCopyAfterSIGKILL(t *testing.T) {
 		s := newStation(t, db)
 		s.storeBacklog(t, 1)
 
-		spec := poisonSpec{Engine: db.Engine, DSN: db.DSN, Schema: db.Schema, DiesInHandler: true}
+		spec := poisonSpec{Database: process.DatabaseOf(db), DiesInHandler: true}
 		child := process.Start(t, poisonVariable, spec)
 
 		for range 2 { // each attempt kills a process
@@ -144,7 +141,7 @@ func TestPoisonCopyAfterSIGKILL(t *testing.T) {
 	} {
 		testdb.ForEach(t, engines, name, func(t *testing.T, db *testdb.DB) {
 			s := newStation(t, db)
-			healthy := poisonSpec{Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+			healthy := poisonSpec{Database: process.DatabaseOf(db)}
 			dying := healthy
 			dying.Arrivals = []string{c.id}
 			dying.DiesInPublisher = true
