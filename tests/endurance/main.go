@@ -92,8 +92,8 @@ type world struct {
 	journal   *journal // nil without -chaos
 	db        *database
 	streams   []*stream
-	neighbour *service       // nil without -chaos
-	ends      []func() error // stop what was started
+	neighbour *serviceProcess // nil without -chaos
+	ends      []func() error  // stop what was started
 }
 
 // node is a server, and the wire through which the services reach it, so that it can fail; nil without -chaos.
@@ -118,7 +118,7 @@ func (n node) through() string {
 type stream struct {
 	node
 
-	service   *service
+	service   *serviceProcess
 	published atomic.Int64
 	poisoned  atomic.Int64 // further events, which always fail
 
@@ -244,15 +244,15 @@ func (w *world) start(ctx context.Context) (err error) {
 			return err
 		}
 
-		s := &stream{node: node, service: &service{log: filepath.Join(w.dir, name+"-service.log"), spec: serviceSpec{
+		s := &stream{node: node, service: &serviceProcess{log: filepath.Join(w.dir, name+"-service.log"), spec: serviceSpec{
 			Broker: name, BrokerAddr: node.through(), Database: w.settings.database, DSN: w.database.through() + used.timeout,
 			Journal: journalPath,
 		}}}
 		w.streams = append(w.streams, s)
 
-		processes := []*service{s.service}
+		processes := []*serviceProcess{s.service}
 		if w.chaos { // nothing happens to the other one, which takes over what the first one loses
-			processes = append(processes, &service{log: filepath.Join(w.dir, name+"-other-service.log"), spec: s.service.spec})
+			processes = append(processes, &serviceProcess{log: filepath.Join(w.dir, name+"-other-service.log"), spec: s.service.spec})
 		}
 
 		for _, process := range processes {

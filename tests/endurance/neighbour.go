@@ -19,7 +19,7 @@ func (w *world) startNeighbour() error {
 	spec.IsNeighbour = true
 	spec.AcksUntil = time.Now().Add(w.duration - 2*resendAfter).Unix() // later outputs would prolong the run by waiting
 
-	w.neighbour = &service{log: filepath.Join(w.dir, "neighbour-service.log"), spec: spec}
+	w.neighbour = &serviceProcess{log: filepath.Join(w.dir, "neighbour-service.log"), spec: spec}
 	w.ends = append(w.ends, w.neighbour.kill)
 
 	return w.neighbour.start()

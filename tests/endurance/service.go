@@ -217,8 +217,8 @@ func (h handler) handleAndReturn(msg *message.Message) ([]*message.Message, erro
 	return []*message.Message{h.newOutput(msg, 0)}, nil
 }
 
-// service is a process that can be killed, frozen and started again.
-type service struct {
+// serviceProcess is a process that can be killed, frozen and started again.
+type serviceProcess struct {
 	spec serviceSpec
 	log  string // file
 	cmd  *exec.Cmd
@@ -227,7 +227,7 @@ type service struct {
 }
 
 // start returns when the service is running, and so has subscribed to its topic.
-func (s *service) start() error {
+func (s *serviceProcess) start() error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -266,7 +266,7 @@ func (s *service) start() error {
 }
 
 // watch reads what the service tells of itself.
-func (s *service) watch(stdout io.Reader) error {
+func (s *serviceProcess) watch(stdout io.Reader) error {
 	var memory, goroutines int64
 
 	_, err := fmt.Fscanln(stdout, &memory, &goroutines)
@@ -278,7 +278,7 @@ func (s *service) watch(stdout io.Reader) error {
 	return err
 }
 
-func (s *service) kill() error {
+func (s *serviceProcess) kill() error {
 	if s.cmd == nil || s.cmd.Process == nil || s.cmd.ProcessState != nil {
 		return nil
 	}
@@ -294,10 +294,10 @@ func (s *service) kill() error {
 }
 
 // stop ends the service as a deployment does.
-func (s *service) stop() error {
+func (s *serviceProcess) stop() error {
 	return errors.Join(s.cmd.Process.Signal(syscall.SIGTERM), s.cmd.Wait())
 }
 
-func (s *service) freeze() error { return s.cmd.Process.Signal(syscall.SIGSTOP) }
+func (s *serviceProcess) freeze() error { return s.cmd.Process.Signal(syscall.SIGSTOP) }
 
-func (s *service) wake() error { return s.cmd.Process.Signal(syscall.SIGCONT) }
+func (s *serviceProcess) wake() error { return s.cmd.Process.Signal(syscall.SIGCONT) }

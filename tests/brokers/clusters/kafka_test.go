@@ -67,7 +67,7 @@ func (c kafkaCluster) subscriber(t *testing.T, group string) *kafka.Subscriber {
 	return sub
 }
 
-func (c kafkaCluster) startService(t *testing.T, name, group string) service {
+func (c kafkaCluster) startService(t *testing.T, name, group string) clientPair {
 	t.Helper()
 
 	sub := c.subscriber(t, group)
@@ -75,7 +75,7 @@ func (c kafkaCluster) startService(t *testing.T, name, group string) service {
 	pub, err := kafka.NewDurablePublisher(strings.Join(c.addrs, ","))
 	require.OK(t, err)
 
-	return service{startTraffic(t, pub, sub, fmt.Sprintf("%s-%s", name, group)), sub.Ready}
+	return clientPair{startTraffic(t, pub, sub, fmt.Sprintf("%s-%s", name, group)), sub.Ready}
 }
 
 func (c kafkaCluster) client(t *testing.T) sarama.Client {

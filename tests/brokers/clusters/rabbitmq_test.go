@@ -50,7 +50,7 @@ func startRabbitMQServices(t *testing.T, cluster *servers.RabbitMQCluster, name 
 		urls = append(urls, n.Addr())
 	}
 
-	start := func(topic string, urls []string, opts ...amqp.SubscriberOption) service {
+	start := func(topic string, urls []string, opts ...amqp.SubscriberOption) clientPair {
 		opts = append(opts, amqp.WithLogger(running.Log(t)))
 
 		creator, err := amqp.NewDurableSubscriber(cluster.Nodes[0].Addr(), "billing", opts...)
@@ -64,7 +64,7 @@ func startRabbitMQServices(t *testing.T, cluster *servers.RabbitMQCluster, name 
 		pub, err := amqp.NewDurablePublisher(strings.Join(urls, ","))
 		require.OK(t, err)
 
-		return service{startTraffic(t, pub, sub, topic), sub.Ready}
+		return clientPair{startTraffic(t, pub, sub, topic), sub.Ready}
 	}
 
 	started := services{

@@ -10,13 +10,13 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// service is the traffic of a publisher and a subscriber, and the subscriber's Ready.
-type service struct {
+// clientPair is the traffic of a publisher and a subscriber, and the subscriber's Ready.
+type clientPair struct {
 	*traffic
 	ready func(context.Context) error
 }
 
-type services []service
+type services []clientPair
 
 // requireResumed waits until all services work and are ready, within one common limit.
 func (all services) requireResumed(t *testing.T) {

@@ -31,7 +31,7 @@ func TestGooglePubSub_messages_of_other_producers_are_events_with_the_ids_of_the
 		return msg
 	}
 
-	s := newService(t, googleEventID)
+	s := newRecordingConsumer(t, googleEventID)
 	s.receive(t,
 		delivered("9001", "a", nil),
 		delivered("9002", "b", nil),
@@ -64,7 +64,7 @@ func TestSQS_messages_of_other_producers_are_events_with_the_ids_of_the_server(t
 		return msg
 	}
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	s.receive(t,
 		delivered("9001", "a", nil),
 		delivered("9002", "b", nil),
@@ -77,7 +77,7 @@ func TestSQS_messages_of_other_producers_are_events_with_the_ids_of_the_server(t
 }
 
 // receive starts the service with a subscriber that delivers these messages.
-func (s *service) receive(t *testing.T, messages ...*message.Message) {
+func (s *recordingConsumer) receive(t *testing.T, messages ...*message.Message) {
 	t.Helper()
 
 	on := &topic{name: "orders"}

@@ -34,7 +34,7 @@ func onEveryLog(t *testing.T, scenario func(t *testing.T, on *topic)) {
 func TestCoordinates_are_the_same_for_whoever_reads_the_topic_again(t *testing.T) {
 	t.Parallel()
 	onEveryLog(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 
 		on.send(t, foreign{body: "a"}, foreign{body: "b"}, foreign{body: "c"}, foreign{body: "d"})
 
@@ -62,7 +62,7 @@ func TestCoordinates_are_the_same_for_whoever_reads_the_topic_again(t *testing.T
 func TestCoordinates_that_a_producer_sends_are_not_believed(t *testing.T) {
 	t.Parallel()
 	onEveryLog(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 		stale := map[string]string{kafka.MetadataCoordinates: "orders/0/1", nats.MetadataCoordinates: "ORDERS/1"}
 
 		on.send(t, foreign{body: "a", headers: stale}, foreign{body: "b", headers: stale})
@@ -78,7 +78,7 @@ func TestCoordinates_of_Kafka_are_there_for_messages_of_Watermill(t *testing.T) 
 	t.Parallel()
 
 	on := openKafka(t)
-	s := newService(t, kafka.Coordinates)
+	s := newRecordingConsumer(t, kafka.Coordinates)
 
 	pub, err := on.publisher(s.log)
 	if err != nil {
@@ -102,7 +102,7 @@ func TestForeign_record_of_Kafka_keeps_binary_headers_and_may_have_no_value(t *t
 	t.Parallel()
 
 	on := openKafka(t)
-	s := newService(t, on.eventID)
+	s := newRecordingConsumer(t, on.eventID)
 
 	addr, err := servers.FromEnv("kafka")
 	if err != nil {
@@ -141,7 +141,7 @@ func TestForeign_message_of_NATS_may_repeat_a_header(t *testing.T) {
 			t.Parallel()
 
 			on := open(t)
-			s := newService(t, nil)
+			s := newRecordingConsumer(t, nil)
 
 			publishNATS(t, &natsgo.Msg{Subject: on.name, Data: []byte("a"), Header: natsgo.Header{
 				natsgo.MsgIdHdr:          {"m-1"},

@@ -59,7 +59,7 @@ func TestForeign_dead_letter_of_RabbitMQ_is_the_same_event_and_is_handled(t *tes
 
 	dying, dead := openDying(t)
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	s.fail = func(*message.Message) error { return errRejected }
 
 	publishAMQP(t, dying.name, amqp091.Publishing{
@@ -73,7 +73,7 @@ func TestForeign_dead_letter_of_RabbitMQ_is_the_same_event_and_is_handled(t *tes
 
 	s.start(t, dying, "billing")
 
-	undertaker := newService(t, nil)
+	undertaker := newRecordingConsumer(t, nil)
 	undertaker.start(t, dead, "billing", deliverTwice())
 	undertaker.await(t, 2, 3) // a, b; and again: a and b as redelivered, the copy of a
 	undertaker.db.RequireOnce(t, "a", "b")
@@ -100,7 +100,7 @@ func TestForeign_dead_letter_of_a_message_of_Watermill_keeps_its_UUID(t *testing
 
 	dying, dead := openDying(t)
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	s.fail = func(*message.Message) error { return errRejected }
 
 	pub, err := dying.publisher(s.log)
@@ -118,7 +118,7 @@ func TestForeign_dead_letter_of_a_message_of_Watermill_keeps_its_UUID(t *testing
 
 	s.start(t, dying, "billing")
 
-	undertaker := newService(t, nil)
+	undertaker := newRecordingConsumer(t, nil)
 	undertaker.start(t, dead, "billing")
 
 	got := receive(t, "a dead letter", undertaker.seen).msg
@@ -136,13 +136,13 @@ func TestForeign_dead_letter_that_is_published_again_may_die_again(t *testing.T)
 
 	dying, dead := openDying(t)
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	s.fail = func(*message.Message) error { return errRejected }
 
 	dying.send(t, foreign{body: "a", id: "m-1"})
 	s.start(t, dying, "billing")
 
-	undertaker := newService(t, nil)
+	undertaker := newRecordingConsumer(t, nil)
 	undertaker.start(t, dead, "billing")
 
 	first := receive(t, "a dead letter", undertaker.seen).msg
@@ -168,7 +168,7 @@ func TestForeign_message_that_a_quorum_queue_delivers_again_is_handled(t *testin
 	config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum"}
 
 	on := rabbitMQTopic(t, config)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 
 	attempts := 0
 	s.fail = func(*message.Message) error {

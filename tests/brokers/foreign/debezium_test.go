@@ -41,7 +41,7 @@ func TestKafka_event_that_Debezium_publishes_again_has_one_effect(t *testing.T) 
 		}
 	}
 
-	s := newService(t, kafka.DebeziumEventID)
+	s := newRecordingConsumer(t, kafka.DebeziumEventID)
 	s.start(t, on, "billing"+on.name)
 	s.await(t, 3, 2)
 	s.db.RequireOnce(t, "placed", "paid", "placed too")

@@ -17,7 +17,7 @@ func TestForeign_headers_of_every_type_come_through_RabbitMQ_as_text(t *testing.
 	t.Parallel()
 
 	on := openRabbitMQ(t)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	at := time.Date(2024, 2, 29, 13, 0, 1, 0, time.UTC)
 
 	publishAMQP(t, on.name, amqp091.Publishing{
@@ -70,7 +70,7 @@ func TestForeign_ids_that_are_numbers_tell_messages_of_RabbitMQ_apart(t *testing
 	t.Parallel()
 
 	on := openRabbitMQ(t)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 
 	for body, headers := range map[string]amqp091.Table{
 		"a": {"event_id": int64(1)},
@@ -92,7 +92,7 @@ func TestForeign_message_that_names_more_queues_can_be_passed_on(t *testing.T) {
 	t.Parallel()
 
 	first, second, third := openRabbitMQ(t), openRabbitMQ(t), openRabbitMQ(t)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 
 	publishAMQP(t, first.name, amqp091.Publishing{
 		MessageId: "m-1",
@@ -116,7 +116,7 @@ func TestForeign_message_that_names_more_queues_can_be_passed_on(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	next := newService(t, nil)
+	next := newRecordingConsumer(t, nil)
 	next.start(t, third, "billing")
 
 	if again := receive(t, "what was passed on", next.seen).msg; !again.Equals(got) {
@@ -139,7 +139,7 @@ func TestForeign_queue_that_is_deleted_yields_no_empty_messages(t *testing.T) {
 		}
 	}
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	s.start(t, on, "billing", watch)
 
 	on.send(t, foreign{body: "a", id: "m-1"})

@@ -57,7 +57,7 @@ func TestRedis_entries_of_other_producers_are_events_with_the_ids_of_the_server(
 	t.Parallel()
 
 	on := openRedis(t)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 
 	on.add(t, "payload", "a", "tenant", "acme")
 	on.add(t, "payload", "b")
@@ -82,7 +82,7 @@ func TestRedis_messages_of_Watermill_keep_their_UUID(t *testing.T) {
 	t.Parallel()
 
 	on := openRedis(t)
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 
 	pub, err := on.publisher(s.log)
 	if err != nil {
@@ -124,7 +124,7 @@ func TestRedis_message_that_another_consumer_claims_meanwhile_has_one_effect(t *
 		return redisstream.NewSubscriber(config, log)
 	}
 
-	s := newService(t, nil)
+	s := newRecordingConsumer(t, nil)
 	working, claimed := make(chan struct{}, 10), make(chan struct{}, 10)
 	s.fail = func(*message.Message) error {
 		working <- struct{}{}

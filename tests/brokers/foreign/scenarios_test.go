@@ -18,7 +18,7 @@ import (
 func TestForeign_messages_are_events_of_their_own_however_often_they_are_delivered(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 
 		messages := []foreign{{body: "a"}, {body: "b"}, {body: "c"}, {body: "d"}}
 
@@ -39,7 +39,7 @@ func TestForeign_messages_are_events_of_their_own_however_often_they_are_deliver
 func TestForeign_message_that_is_published_again_is_one_event(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 
 		one := foreign{body: "a", id: "order-7-paid", headers: map[string]string{}}
 		two := foreign{body: "b", id: "order-8-paid", headers: map[string]string{}}
@@ -65,7 +65,7 @@ func TestForeign_message_that_is_published_again_is_one_event(t *testing.T) {
 func TestForeign_CloudEvent_is_found_in_the_spelling_of_its_binding(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 
 		for i, prefix := range on.spellings {
 			attribute := func(name string) string {
@@ -117,7 +117,7 @@ func TestForeign_CloudEvent_is_found_in_the_spelling_of_its_binding(t *testing.T
 func TestForeign_message_without_id_is_an_error_that_holds_up_nothing(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
-		s := newService(t, nil) // without coordinates as ids
+		s := newRecordingConsumer(t, nil) // without coordinates as ids
 
 		poison := gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 10}, s.log)
 		defer mustClose(t, poison)
@@ -155,7 +155,7 @@ func TestForeign_message_without_id_is_an_error_that_holds_up_nothing(t *testing
 func TestForeign_unmarshalers_leave_messages_of_Watermill_unchanged(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
-		s := newService(t, on.eventID)
+		s := newRecordingConsumer(t, on.eventID)
 
 		pub, err := on.publisher(s.log)
 		if err != nil {

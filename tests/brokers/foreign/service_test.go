@@ -21,8 +21,8 @@ type handled struct {
 	msg   *message.Message
 }
 
-// service has an inbox, and a handler that writes a row for each message.
-type service struct {
+// recordingConsumer has an inbox, and a handler that writes a row for each message.
+type recordingConsumer struct {
 	db    *testdb.DB
 	inbox *inbox.Inbox
 	log   watermill.LoggerAdapter
@@ -36,10 +36,10 @@ type service struct {
 	processed, duplicates atomic.Int64
 }
 
-func newService(t *testing.T, eventID func(*message.Message) string) *service {
+func newRecordingConsumer(t *testing.T, eventID func(*message.Message) string) *recordingConsumer {
 	t.Helper()
 
-	s := &service{db: testdb.OpenWithEffects(t, testdb.PQ), log: running.Log(t), seen: make(chan handled, 100)}
+	s := &recordingConsumer{db: testdb.OpenWithEffects(t, testdb.PQ), log: running.Log(t), seen: make(chan handled, 100)}
 	s.effect = func(msg *message.Message) string { return string(msg.Payload) }
 	s.db.SetMaxOpenConns(4)
 
@@ -57,7 +57,7 @@ func newService(t *testing.T, eventID func(*message.Message) string) *service {
 }
 
 // start runs the service on a topic until stop is called or the test ends. The middlewares are outside of the inbox.
-func (s *service) start(t *testing.T, on *topic, group string, around ...message.HandlerMiddleware) (stop func()) {
+func (s *recordingConsumer) start(t *testing.T, on *topic, group string, around ...message.HandlerMiddleware) (stop func()) {
 	t.Helper()
 
 	sub, err := on.subscriber(group, s.log)
@@ -81,7 +81,7 @@ func (s *service) start(t *testing.T, on *topic, group string, around ...message
 	return stop
 }
 
-func (s *service) handle(msg *message.Message) error {
+func (s *recordingConsumer) handle(msg *message.Message) error {
 	event, ok := inbox.EventFromContext(msg.Context())
 	if !ok {
 		return errors.New("no event in the context")
@@ -102,7 +102,7 @@ func (s *service) handle(msg *message.Message) error {
 	return nil
 }
 
-func (s *service) await(t *testing.T, processed, duplicates int64) {
+func (s *recordingConsumer) await(t *testing.T, processed, duplicates int64) {
 	t.Helper()
 	await(t, "events and duplicates", func() bool {
 		return s.processed.Load() >= processed && s.duplicates.Load() >= duplicates

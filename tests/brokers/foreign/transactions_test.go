@@ -74,7 +74,7 @@ func TestKafka_event_of_an_aborted_transaction_does_not_replace_the_committed_on
 			charge("10", producer.AbortTxn)
 			charge("20", producer.CommitTxn)
 
-			s := newService(t, on.eventID)
+			s := newRecordingConsumer(t, on.eventID)
 			s.start(t, on, "billing"+on.name)
 			s.await(t, 1, test.duplicates)
 			s.db.RequireOnce(t, test.charged)

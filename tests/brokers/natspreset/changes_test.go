@@ -290,7 +290,7 @@ func TestASubscriberIsNotReadyOnceItsSubscriptionHasEnded(t *testing.T) {
 	s := newScene(t)
 	s.addStream(natsgo.StreamConfig{})
 
-	v := s.newService(s.url)
+	v := s.newPresetSubscriber(s.url)
 	require.OK(t, v.Ready(t.Context()))
 
 	ctx, unsubscribe := context.WithCancel(t.Context())

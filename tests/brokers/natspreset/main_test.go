@@ -114,22 +114,22 @@ func (s *scene) publisher(url string) *nats.Publisher {
 	return pub
 }
 
-// service is a preset subscriber for the consumer "billing".
-type service struct {
+// presetSubscriber is a preset subscriber for the consumer "billing".
+type presetSubscriber struct {
 	*nats.Subscriber
 	t        *testing.T
 	logger   *watermill.CaptureLoggerAdapter
 	messages <-chan *message.Message
 }
 
-func (s *scene) newService(url string, opts ...nats.SubscriberOption) *service {
+func (s *scene) newPresetSubscriber(url string, opts ...nats.SubscriberOption) *presetSubscriber {
 	s.t.Helper()
 
 	logger := watermill.NewCaptureLogger()
 	sub, err := nats.NewDurableSubscriber(url, "billing", append(opts, nats.WithLogger(logger))...)
 	require.OK(s.t, err)
 
-	v := &service{Subscriber: sub, t: s.t, logger: logger}
+	v := &presetSubscriber{Subscriber: sub, t: s.t, logger: logger}
 
 	s.t.Cleanup(func() {
 		require.OK(s.t, sub.Close())
@@ -142,13 +142,13 @@ func (s *scene) newService(url string, opts ...nats.SubscriberOption) *service {
 	return v
 }
 
-func (s *scene) start(opts ...nats.SubscriberOption) *service {
+func (s *scene) start(opts ...nats.SubscriberOption) *presetSubscriber {
 	s.t.Helper()
 
-	return s.newService(s.url, opts...).subscribe(s.topic)
+	return s.newPresetSubscriber(s.url, opts...).subscribe(s.topic)
 }
 
-func (v *service) subscribe(topic string) *service {
+func (v *presetSubscriber) subscribe(topic string) *presetSubscriber {
 	v.t.Helper()
 
 	var err error
@@ -160,7 +160,7 @@ func (v *service) subscribe(topic string) *service {
 }
 
 // handle acks these messages, and fails the test if another message comes first.
-func (v *service) handle(ids ...string) {
+func (v *presetSubscriber) handle(ids ...string) {
 	v.t.Helper()
 	handle(v.t, v.messages, ids...)
 }
@@ -179,7 +179,7 @@ func handle(t *testing.T, messages <-chan *message.Message, ids ...string) {
 	}
 }
 
-func (v *service) lines(level watermill.LogLevel) (lines []string) {
+func (v *presetSubscriber) lines(level watermill.LogLevel) (lines []string) {
 	for _, line := range v.logger.Captured()[level] {
 		lines = append(lines, fmt.Sprint(line.Msg, ": ", line.Err, " ", line.Fields))
 	}
@@ -187,24 +187,24 @@ func (v *service) lines(level watermill.LogLevel) (lines []string) {
 	return lines
 }
 
-func (v *service) awaitLog(level watermill.LogLevel, text string) {
+func (v *presetSubscriber) awaitLog(level watermill.LogLevel, text string) {
 	v.t.Helper()
 	require.Eventually(v.t, "the log has "+text, func() bool {
 		return slices.ContainsFunc(v.lines(level), func(line string) bool { return strings.Contains(line, text) })
 	})
 }
 
-func (v *service) requireNoErrors() {
+func (v *presetSubscriber) requireNoErrors() {
 	v.t.Helper()
 	require.Equal(v.t, "logged errors", v.lines(watermill.ErrorLogLevel), nil)
 }
 
-func (v *service) awaitReady() {
+func (v *presetSubscriber) awaitReady() {
 	v.t.Helper()
 	require.Eventually(v.t, "the subscriber is ready", func() bool { return v.Ready(v.t.Context()) == nil })
 }
 
-func (v *service) awaitNotReady(cause string) {
+func (v *presetSubscriber) awaitNotReady(cause string) {
 	v.t.Helper()
 	require.Eventually(v.t, "Ready names "+cause, func() bool {
 		err := v.Ready(v.t.Context())

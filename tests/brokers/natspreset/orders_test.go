@@ -107,7 +107,7 @@ type deployment struct {
 	keyed   bool
 
 	instances map[string]instance // running
-	started   []*service
+	started   []*presetSubscriber
 	published []string
 
 	mu       sync.Mutex

@@ -86,7 +86,7 @@ func TestASubscriberNeedsNoPermissionToCreate(t *testing.T) {
 	o.addConsumer(o.presetConsumer(), o.topic)
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
 
-	v := o.newService(o.serviceURL)
+	v := o.newPresetSubscriber(o.serviceURL)
 	require.OK(t, v.SubscribeInitialize(o.topic))
 	o.publish("m")
 	v.subscribe(o.topic).handle("m")
@@ -107,7 +107,7 @@ func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
 	o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
 
 	old := o.runWatermill(o.topic)
-	v := o.newService(o.serviceURL).subscribe(o.topic)
+	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	require.OK(t, old.Close())
 	v.awaitLog(watermill.InfoLogLevel, "last acked position")
 	o.publish("m")
@@ -119,23 +119,23 @@ func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing
 	t.Parallel()
 
 	o := newOwnServer(t)
-	require.OK(t, o.newService(o.url).SubscribeInitialize(o.topic))
+	require.OK(t, o.newPresetSubscriber(o.url).SubscribeInitialize(o.topic))
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
 
 	ids, keyed := running.Numbered("m-%d", 40), nats.WithOrderingKey(func(*message.Message) string { return "all" })
 	o.publish(ids[:20]...)
 
-	first := o.newService(o.serviceURL, keyed).subscribe(o.topic)
+	first := o.newPresetSubscriber(o.serviceURL, keyed).subscribe(o.topic)
 	first.handle(ids[:20]...)
 	o.awaitAcks(o.presetConsumer())
 	require.OK(t, first.Ready(t.Context()))
 
-	second := o.newService(o.serviceURL, keyed).subscribe(o.topic)
+	second := o.newPresetSubscriber(o.serviceURL, keyed).subscribe(o.topic)
 	require.OK(t, first.Close())
 	o.publish(ids[20:]...)
 	second.handle(ids[20:]...)
 
-	for _, v := range []*service{first, second} {
+	for _, v := range []*presetSubscriber{first, second} {
 		v.awaitLog(watermill.ErrorLogLevel, "allow its user to update the consumer")
 		require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
 	}
@@ -150,7 +150,7 @@ func TestASubscriberWithTheCreatePermissionsCreatesAndRecreates(t *testing.T) {
 	o.topic = o.stream
 	o.permit(append(o.subscriberPermissions(), "$JS.API.STREAM.CREATE.*", "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
 
-	v := o.newService(o.serviceURL).subscribe(o.topic)
+	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	require.OK(t, o.js.DeleteConsumer(o.stream, o.presetConsumer()))
 	o.publish("m")
 	v.handle("m")
@@ -164,7 +164,7 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	o.addConsumer(o.presetConsumer(), o.topic)
 	o.permit(o.subscriberPermissions()[:3], []string{"_INBOX.>", "deliver." + o.stream})
 
-	v := o.newService(o.serviceURL).subscribe(o.topic)
+	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	v.awaitLog(watermill.ErrorLogLevel, "cannot detect messages that the stream removes")
 	o.publish("m")
 	v.handle("m")
@@ -177,11 +177,11 @@ func TestADeniedDeliverSubjectIsAnError(t *testing.T) {
 	o := newOwnServer(t)
 	o.addConsumer(o.presetConsumer(), o.topic)
 
-	v := o.newService(o.serviceURL).subscribe(o.topic)
+	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
 	v.awaitNotReady("deliver." + o.stream)
 
-	_, err := o.newService(o.serviceURL).Subscribe(t.Context(), o.topic)
+	_, err := o.newPresetSubscriber(o.serviceURL).Subscribe(t.Context(), o.topic)
 	require.ErrorNames(t, err, "Permissions Violation", "deliver."+o.stream)
 }
 
@@ -252,7 +252,7 @@ func TestThePresetsOutlastRefusedCredentials(t *testing.T) {
 	}
 
 	o := newOwnServer(t)
-	v := o.newService(o.serviceURL, counting(&refusals[0])).subscribe(o.topic)
+	v := o.newPresetSubscriber(o.serviceURL, counting(&refusals[0])).subscribe(o.topic)
 
 	pub, err := nats.NewDurablePublisher(o.serviceURL, counting(&refusals[1]))
 	require.OK(t, err)

@@ -80,7 +80,7 @@ func TestADurableThatCannotBeAdoptedIsRefusedWithAWayOut(t *testing.T) {
 	s.stopWatermill(s.runWatermill(s.topic))
 	s.publish("during the deploy")
 
-	v := s.newService(s.url)
+	v := s.newPresetSubscriber(s.url)
 	_, err := v.Subscribe(t.Context(), s.topic)
 	require.ErrorNames(t, err, `consumer "billing"`, s.stream+".>", s.presetConsumer(), "start sequence 21")
 	require.ErrorNames(t, err, "explicit acks", "NewInbox()")
@@ -102,7 +102,7 @@ func TestAPullConsumerIsRefused(t *testing.T) {
 	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy})
 	require.OK(t, err)
 
-	_, err = s.newService(s.url).Subscribe(t.Context(), s.topic)
+	_, err = s.newPresetSubscriber(s.url).Subscribe(t.Context(), s.topic)
 	require.ErrorNames(t, err, "pull consumer", s.presetConsumer())
 }
 

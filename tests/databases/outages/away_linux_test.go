@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -40,14 +39,14 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 			db.EffectsTable(t)
 
 			c := &consumer{name: fmt.Sprintf("%s, stored: %t", broker, stores)}
-			c.db, c.log, c.topic = db, fixture.NewLog(), db.Schema
-			c.inbox = db.New(t, inbox.WithLogger(c.log))
+			c.Service = fixture.New(t, db)
+			c.topic = db.Schema
 
 			pub, sub := open(t, c.topic)
 			c.pub = pub
 
 			if stores {
-				stored, err := c.inbox.Subscriber("billing", sub)
+				stored, err := c.Inbox.Subscriber("billing", sub)
 				require.OK(t, err)
 
 				sub = stored
@@ -68,7 +67,7 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 
 	// Otherwise the fastest inboxes could make all the attempts below before a slow broker has delivered anything.
 	for _, c := range consumers {
-		require.Eventually(t, c.name+": the outage is noticed", func() bool { return c.log.Count(away) > 0 })
+		require.Eventually(t, c.name+": the outage is noticed", func() bool { return c.Log.Count(away) > 0 })
 	}
 
 	before := line.Dialed.Load()
@@ -80,11 +79,11 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 
 	for _, c := range consumers {
 		require.Eventually(t, c.name+": everything is handled", func() bool { return c.effects(t) >= messages })
-		c.db.RequireOnce(t, running.Numbered("e%d", messages)...)
+		c.RequireOnce(t, running.Numbered("e%d", messages)...)
 
-		lines, minutes := c.log.Count(away), int(time.Since(killed)/time.Minute)
+		lines, minutes := c.Log.Count(away), int(time.Since(killed)/time.Minute)
 		require.Equal(t, c.name+": a log line when it began, and at most one for each minute", lines >= 1 && lines <= 1+minutes, true)
-		require.Equal(t, c.name+": log lines when it was over", c.log.Count(back), 1)
-		require.Equal(t, c.name+": errors", c.log.Count("rror"), 0)
+		require.Equal(t, c.name+": log lines when it was over", c.Log.Count(back), 1)
+		require.Equal(t, c.name+": errors", c.Log.Count("rror"), 0)
 	}
 }

@@ -120,11 +120,10 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	t.Parallel()
 
 	db, _, line := silentDB(t, testdb.PQ)
-	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-	s.inbox = db.New(t, inbox.WithLogger(s.log))
+	s := &service{Service: fixture.New(t, db), topic: "orders"}
 
 	broker := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
-	sub, err := s.inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure())
+	sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure())
 	require.OK(t, err)
 	s.run(t, "billing", sub)
 
@@ -137,8 +136,8 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	msg := message.NewMessage("e1", nil)
 	msg.SetContext(ctx)
 	require.OK(t, broker.Publish(s.topic, msg))
-	require.Eventually(t, "the inbox misses its database", func() bool { return s.log.Count(away) > 0 })
+	require.Eventually(t, "the inbox misses its database", func() bool { return s.Log.Count(away) > 0 })
 	takeBack(context.DeadlineExceeded)
-	require.Eventually(t, "the message has come again", func() bool { return s.log.Count("Handler returned error") > 2 })
-	require.Equal(t, "lines about storing", s.log.Count("could not store"), 0)
+	require.Eventually(t, "the message has come again", func() bool { return s.Log.Count("Handler returned error") > 2 })
+	require.Equal(t, "lines about storing", s.Log.Count("could not store"), 0)
 }

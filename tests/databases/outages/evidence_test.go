@@ -65,8 +65,8 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 
 			var calls, dead atomic.Int64
 
-			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
+			s := &service{topic: "orders"}
+			s.Service = fixture.New(t, db, inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
 			s.handler = func(msg *message.Message) error {
 				if !strings.HasPrefix(msg.UUID, "bad") {
 					return nil
@@ -78,7 +78,7 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 			}
 
 			broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-			sub, err := s.inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(attempts),
+			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(attempts),
 				inbox.WithBackoff(time.Millisecond, time.Millisecond))
 			require.OK(t, err)
 			s.run(t, "billing", sub)
@@ -91,7 +91,7 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 
 			require.Eventually(t, "all events are handled or dead", func() bool { return s.effects(t) == good && dead.Load() == bad })
 			require.Equal(t, "calls for bad events", calls.Load(), bad*tt.calls)
-			require.Equal(t, "outages in the log", s.log.Count(away), 0)
+			require.Equal(t, "outages in the log", s.Log.Count(away), 0)
 		})
 	}
 }
@@ -100,8 +100,7 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, end func()) {
 	t.Helper()
 
-	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-	s.inbox = db.New(t, inbox.WithLogger(s.log))
+	s := &service{Service: fixture.New(t, db), topic: "orders"}
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
 	var sub message.Subscriber = broker
@@ -109,23 +108,23 @@ func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, 
 	if stores {
 		var err error
 
-		sub, err = s.inbox.Subscriber("billing", broker)
+		sub, err = s.Inbox.Subscriber("billing", broker)
 		require.OK(t, err)
 	}
 
 	s.run(t, "billing", sub)
 	begin()
 	publish(t, broker, s.topic, running.Numbered("e%d", 5)...)
-	require.Eventually(t, "the log names the cause", func() bool { return s.log.Count(cause) > 0 })
-	require.ErrorNames(t, s.inbox.Ready(t.Context()), cause)
+	require.Eventually(t, "the log names the cause", func() bool { return s.Log.Count(cause) > 0 })
+	require.ErrorNames(t, s.Inbox.Ready(t.Context()), cause)
 
-	stats, err := s.inbox.Stats(t.Context())
+	stats, err := s.Inbox.Stats(t.Context())
 	require.OK(t, err)
 	require.Equal(t, "outage in the statistics", stats.Outage, true)
 	end()
 	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 5 })
-	require.Equal(t, "nacks", s.log.Count("Handler returned error")+s.log.Count("nacks"), 0)
-	require.OK(t, s.inbox.Ready(t.Context()))
+	require.Equal(t, "nacks", s.Log.Count("Handler returned error")+s.Log.Count("nacks"), 0)
+	require.OK(t, s.Inbox.Ready(t.Context()))
 	require.Equal(t, "records, of which probes leave none", db.Count(t, "inbox"), 5)
 }
 

@@ -74,7 +74,7 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 				require.OK(t, before.Start(t.Context()))
 
 				line := newWire(t, hostOf(t, after.Addr()))
-				s := &service{log: fixture.NewLog(), topic: "orders"}
+				s := &service{Service: &fixture.Service{Log: fixture.NewLog()}, topic: "orders"}
 
 				// The same tables on both servers.
 				primary := testdb.OpenOn(t, driver, after.Addr())
@@ -89,18 +89,18 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 
 				db := testdb.Reopen(t, driver, through(t, before.Addr(), line), primary.Schema)
 				db.SetMaxIdleConns(20)
-				s.db = db
+				s.DB = db
 
 				if driver == pooled {
 					usePool(t, db)
 				}
 
-				ib, err := inbox.New(db.DB, driver.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(s.log))
+				ib, err := inbox.New(db.DB, driver.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(s.Log))
 				require.OK(t, err)
 
-				s.inbox = ib
+				s.Inbox = ib
 
-				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
+				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
 				if stores {
@@ -115,7 +115,7 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 				line.LeadTo(hostOf(t, before.Addr()))
 				line.Cut()
 				publish(t, broker, s.topic, running.Numbered("e%d", 20)...)
-				require.Eventually(t, "the service notices", func() bool { return s.log.Count(away) == 1 })
+				require.Eventually(t, "the service notices", func() bool { return s.Log.Count(away) == 1 })
 
 				line.LeadTo(hostOf(t, after.Addr())) // the connections to the standby remain
 				require.Eventually(t, "everything is handled", func() bool { return len(primary.Effects(t)) == 21 })

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -75,10 +74,9 @@ func hostOf(t *testing.T, dsn string) string {
 
 // service is a router with one handler that writes an effect for each event.
 type service struct {
-	db      *testdb.DB
-	direct  *testdb.DB // for counting effects while connections of db may be broken; or nil
-	inbox   *inbox.Inbox
-	log     fixture.Log
+	*fixture.Service
+
+	direct  *testdb.DB // for counting effects while connections of DB may be broken; or nil
 	topic   string
 	handler message.NoPublishHandlerFunc // called before the effect; may be nil
 	stop    func()
@@ -88,9 +86,9 @@ type service struct {
 func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 45 * time.Second}, s.log)
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 45 * time.Second}, s.Log)
 	require.OK(t, err)
-	router.AddMiddleware(s.inbox.Middleware)
+	router.AddMiddleware(s.Inbox.Middleware)
 
 	router.AddConsumerHandler(consumer, s.topic, sub, func(msg *message.Message) error {
 		if s.handler != nil {
@@ -99,7 +97,7 @@ func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
 			}
 		}
 
-		return s.db.WriteEffectInTx(msg.Context(), msg.UUID)
+		return s.WriteEffectInTx(msg.Context(), msg.UUID)
 	})
 
 	s.stop = running.Run(t, router)
@@ -108,7 +106,7 @@ func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
 func (s *service) effects(t *testing.T) int {
 	t.Helper()
 
-	return cmp.Or(s.direct, s.db).Count(t, "effects")
+	return cmp.Or(s.direct, s.DB).Count(t, "effects")
 }
 
 const (

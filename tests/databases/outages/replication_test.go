@@ -54,12 +54,12 @@ func (c *replicatedConsumer) start(t *testing.T, mode string) {
 
 	timeout := inbox.WithTxTimeout(3 * time.Second)
 	opts := map[string][]inbox.Option{"timeout": {timeout}, "batched": {timeout, inbox.WithBatching(8)}}[mode]
-	s := &service{db: c.db, log: fixture.NewLog(), topic: "orders"}
-	s.inbox = c.db.New(t, append(opts, asBilling, inbox.WithLogger(s.log))...)
+	s := &service{topic: "orders"}
+	s.Service = fixture.New(t, c.db, append(opts, asBilling)...)
 
 	if mode == "stored" {
 		broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-		sub, err := s.inbox.Subscriber("billing", broker)
+		sub, err := s.Inbox.Subscriber("billing", broker)
 		require.OK(t, err)
 		s.run(t, "billing", sub)
 
@@ -68,7 +68,7 @@ func (c *replicatedConsumer) start(t *testing.T, mode string) {
 		return
 	}
 
-	handle := s.inbox.Middleware(writeEffect(c.db))
+	handle := s.Inbox.Middleware(writeEffect(c.db))
 	c.send = func(id string) {
 		for t.Context().Err() == nil {
 			if deliverOnce(t.Context(), handle, id) {

@@ -161,10 +161,10 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 				db.SetMaxOpenConns(10)
 				db.SetTiming(t, func(d *timing.Durations) { d.Statement, d.ProbeTimeout = 5*time.Second, 5*time.Second })
 
-				s := &service{db: db, direct: direct, log: fixture.NewLog(), topic: "orders"}
-				s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
+				s := &service{direct: direct, topic: "orders"}
+				s.Service = fixture.New(t, db, inbox.WithTxTimeout(2*time.Second))
 
-				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
+				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
 
@@ -172,7 +172,7 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 					var err error
 
 					// Messages that were stored without an answer are handled when their lease has expired.
-					sub, err = s.inbox.Subscriber("billing", broker, inbox.WithLease(5*time.Second))
+					sub, err = s.Inbox.Subscriber("billing", broker, inbox.WithLease(5*time.Second))
 					require.OK(t, err)
 				}
 
@@ -182,7 +182,7 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 
 				line.Hush()
 				publish(t, broker, s.topic, running.Numbered("e%d", 100)...)
-				require.EventuallyWithin(t, time.Minute, "the service notices", func() bool { return s.log.Count(away) > 0 })
+				require.EventuallyWithin(t, time.Minute, "the service notices", func() bool { return s.Log.Count(away) > 0 })
 				line.Speak()
 
 				start := time.Now()
@@ -207,11 +207,11 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			db.SetTiming(t, unlimited)
 			db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = closeTimeout/3, closeTimeout })
 
-			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
+			s := &service{topic: "orders"}
+			s.Service = fixture.New(t, db, inbox.WithTxTimeout(2*time.Second))
 
-			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
-			sub, err := s.inbox.Subscriber("billing", broker)
+			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
+			sub, err := s.Inbox.Subscriber("billing", broker)
 			require.OK(t, err)
 
 			s.run(t, "billing", sub)

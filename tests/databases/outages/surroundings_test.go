@@ -31,8 +31,7 @@ func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 
 	db := testdb.OpenWithEffects(t, testdb.PQ)
 
-	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-	s.inbox = db.New(t, inbox.WithLogger(s.log))
+	s := &service{Service: fixture.New(t, db), topic: "orders"}
 
 	const attempts, messages = 5, 20
 
@@ -56,8 +55,8 @@ func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 		return err
 	}
 
-	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
-	sub, err := s.inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(attempts), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
+	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
+	sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(attempts), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
 	require.OK(t, err)
 
 	s.run(t, "billing", sub)
@@ -163,8 +162,7 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 			patient.New(t)
 
 			db := testdb.Reopen(t, driver, dsn+"&options=-c%20lock_timeout%3D20ms", patient.Schema)
-			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
-			s.inbox = db.New(t, inbox.WithLogger(s.log))
+			s := &service{Service: fixture.New(t, db), topic: "orders"}
 
 			var calls atomic.Int64
 
@@ -181,8 +179,8 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 			_, err = locked.ExecContext(t.Context(), "LOCK TABLE "+db.Table("effects"))
 			require.OK(t, err)
 
-			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
-			sub, err := s.inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(3), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
+			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
+			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(3), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
 			require.OK(t, err)
 
 			s.run(t, "billing", sub)
@@ -249,8 +247,7 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				}
 
 				full, free := fillDisk(t, db, tables...)
-				s := &service{db: full, log: fixture.NewLog(), topic: "orders"}
-				s.inbox = full.New(t, inbox.WithLogger(s.log))
+				s := &service{Service: fixture.New(t, full), topic: "orders"}
 
 				var calls atomic.Int64
 
@@ -260,25 +257,25 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 					return nil
 				}
 
-				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
+				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
 
 				if stores {
 					var err error
 
-					sub, err = s.inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(1))
+					sub, err = s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(1))
 					require.OK(t, err)
 				}
 
 				s.run(t, "billing", sub)
 				publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
-				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.log.Count(away) > 0 })
+				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.Log.Count(away) > 0 })
 				free()
 				require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
 				full.RequireOnce(t, running.Numbered("e%d", 10)...)
-				if s.log.Count("Handler returned error") > 0 {
-					t.Errorf("handlers have failed: %s", s.log.Lines(watermill.ErrorLogLevel, ""))
+				if s.Log.Count("Handler returned error") > 0 {
+					t.Errorf("handlers have failed: %s", s.Log.Lines(watermill.ErrorLogLevel, ""))
 				}
 			})
 		}

@@ -70,13 +70,13 @@ func TestWhatHandlersWriteWithPgxIsCommittedWithTheEvent(t *testing.T) {
 		return err
 	}
 
-	err := s.deliver("e1", func(ctx context.Context) error { return errors.Join(work(ctx), errUnlucky) })
+	err := s.Handle("e1", func(ctx context.Context) error { return errors.Join(work(ctx), errUnlucky) })
 	require.Equal(t, "error", err.Error(), errUnlucky.Error())
 	s.RequireOnce(t)
 	s.requireRecorded(t, 0)
 
 	for range 2 {
-		require.OK(t, s.deliver("e1", work))
+		require.OK(t, s.Handle("e1", work))
 	}
 
 	s.RequireOnce(t, "copied 1", "copied 2", "in a batch", "inserted", "with database/sql")
@@ -86,7 +86,7 @@ func TestPgxWorksInInTxUnderTheMiddleware(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		require.ErrorIs(t, inbox.InTx(ctx, s.copies(ctx, "undone", errUnlucky)), errUnlucky)
 
 		return inbox.InTx(ctx, s.copies(ctx, "kept", nil))
@@ -100,7 +100,7 @@ func TestPgxWorksInInTxOfAStoredMessage(t *testing.T) {
 	s := newService(t, 4)
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
-	sub, err := s.inbox.Subscriber("billing", broker)
+	sub, err := s.Inbox.Subscriber("billing", broker)
 	require.OK(t, err)
 
 	defer func() { require.OK(t, sub.Close()) }()
@@ -157,7 +157,7 @@ func TestOneCopyWritesAThousandMessages(t *testing.T) {
 
 		return s.copyAll(ctx, tx, events...)
 	})
-	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, charge(msg) })
+	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, charge(msg) })
 
 	deliver := func(id string) (waits <-chan struct{}) {
 		msg := message.NewMessage(id, nil)
@@ -192,7 +192,7 @@ func TestSavepoints(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 
 		err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
@@ -226,7 +226,7 @@ func TestSavepointsThatFailLeaveNoLockBehind(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		fail := func() {
 			require.ErrorIs(t, pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return errors.Join(s.insert(ctx, tx, "undone"), errUnlucky) }), errUnlucky)
@@ -257,7 +257,7 @@ func TestAForgottenSavepointIsUndoneWithTheOneAroundIt(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		outer, err := tx.Begin(ctx)
 		require.OK(t, err)
@@ -278,7 +278,7 @@ func TestSavepointsEndAfterTheirContext(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 
 		for event, result := range map[string]error{"kept": nil, "undone": errUnlucky} {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -23,9 +22,8 @@ func TestMain(m *testing.M) {
 
 // service has a pool of pgx that it shares with its inbox.
 type service struct {
-	*testdb.DB // another pool, to look at the results
+	*fixture.Service
 
-	inbox   *inbox.Inbox
 	pool    *pgxpool.Pool
 	effects pgx.Identifier
 }
@@ -50,12 +48,10 @@ func newService(t *testing.T, connections int32, opts ...inbox.Option) *service 
 
 	opts = append([]inbox.Option{inbox.WithoutPreparedStatements(), fixture.Consumer("billing")}, opts...)
 
-	return &service{DB: db, inbox: shared.New(t, opts...), pool: pool, effects: pgx.Identifier{db.Schema, "effects"}}
-}
+	s := &service{Service: fixture.New(t, shared, opts...), pool: pool, effects: pgx.Identifier{db.Schema, "effects"}}
+	s.DB = db // another pool, to look at the results
 
-// deliver delivers a message for an event, to a handler behind the inbox.
-func (s *service) deliver(id string, handler func(ctx context.Context) error) error {
-	return fixture.Handle(s.inbox, message.NewMessage(id, nil), handler)
+	return s
 }
 
 // insert writes an effect.

@@ -20,7 +20,7 @@ func TestHandlersCannotEndTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		require.OK(t, s.insert(ctx, tx, "before"))
 		require.ErrorNames(t, tx.Commit(ctx), "the inbox ends the transaction", "return nil")
@@ -46,7 +46,7 @@ func TestTransactionThatIsKeptDoesNotWork(t *testing.T) {
 		ctx  context.Context
 	)
 
-	require.OK(t, s.deliver("e1", func(handlerCtx context.Context) error {
+	require.OK(t, s.Handle("e1", func(handlerCtx context.Context) error {
 		kept, _ = pgxinbox.TxFromContext(handlerCtx)
 		ctx = context.WithoutCancel(handlerCtx)
 
@@ -119,7 +119,7 @@ func TestEventFailsWithTheTransaction(t *testing.T) {
 			t.Parallel()
 
 			s := newService(t, 2)
-			err := s.deliver("e1", func(ctx context.Context) error {
+			err := s.Handle("e1", func(ctx context.Context) error {
 				tx, _ := pgxinbox.TxFromContext(ctx)
 				require.OK(t, s.insert(ctx, tx, "e1"))
 
@@ -133,7 +133,7 @@ func TestEventFailsWithTheTransaction(t *testing.T) {
 			s.RequireOnce(t)
 			s.requireRecorded(t, 0)
 
-			require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+			require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 				tx, _ := pgxinbox.TxFromContext(ctx)
 
 				return s.insert(ctx, tx, "e1")
@@ -152,7 +152,7 @@ func TestHandlersMayPanicWhileTheyUseTheConnection(t *testing.T) {
 	func() {
 		defer func() { require.Equal[any](t, "panic", recover(), errUnlucky) }()
 
-		err := s.deliver("e1", func(ctx context.Context) error {
+		err := s.Handle("e1", func(ctx context.Context) error {
 			tx, _ := pgxinbox.TxFromContext(ctx)
 
 			return errors.Join(s.insert(ctx, tx, "e1"), tx.QueryRow(ctx, "SELECT 1").Scan(panicking{}))
@@ -161,7 +161,7 @@ func TestHandlersMayPanicWhileTheyUseTheConnection(t *testing.T) {
 	}()
 
 	s.RequireOnce(t)
-	require.OK(t, s.deliver("e1", func(ctx context.Context) error {
+	require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 
 		return s.insert(ctx, tx, "e1")
@@ -177,7 +177,7 @@ func TestCallbacksCannotUseTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	err := s.deliver("e1", func(ctx context.Context) error {
+	err := s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		_, err := tx.CopyFrom(ctx, s.effects, []string{"event"}, pgx.CopyFromFunc(func() ([]any, error) {
 			var event string
@@ -196,7 +196,7 @@ func TestNothingIsWrittenAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2, inbox.WithTxTimeout(2*time.Second))
-	err := s.deliver("e1", func(ctx context.Context) error {
+	err := s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		late := context.WithoutCancel(ctx)
 
@@ -220,7 +220,7 @@ func TestNothingIsWrittenAfterARollbackByTheHandler(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, 2)
-	err := s.deliver("e1", func(ctx context.Context) error {
+	err := s.Handle("e1", func(ctx context.Context) error {
 		tx, _ := pgxinbox.TxFromContext(ctx)
 		same, _ := inbox.TxFromContext(ctx)
 

@@ -56,15 +56,15 @@ func newTenant(t *testing.T, opts ...inbox.Option) *tenant {
 	return &tenant{server, pool, pool.New(t, opts...)}
 }
 
-// service is a router whose handler charges each tenant in its own database. Its broker redelivers failed messages, and
+// tenantRouter is a router whose handler charges each tenant in its own database. Its broker redelivers failed messages, and
 // delivers others in the meantime.
-type service struct {
+type tenantRouter struct {
 	tenants   map[string]*tenant
 	topic     string
 	publisher message.Publisher
 }
 
-func start(t *testing.T, tenants map[string]*tenant) *service {
+func start(t *testing.T, tenants map[string]*tenant) *tenantRouter {
 	t.Helper()
 
 	url, err := servers.FromEnv("nats")
@@ -80,7 +80,7 @@ func start(t *testing.T, tenants map[string]*tenant) *service {
 
 	router := running.NewRouter(t)
 
-	s := &service{tenants, "orders-" + watermill.NewUUID(), publisher}
+	s := &tenantRouter{tenants, "orders-" + watermill.NewUUID(), publisher}
 
 	router.AddMiddleware(inbox.Pick(func(msg *message.Message) (*inbox.Inbox, error) {
 		tenant, ok := tenants[msg.Metadata["tenant"]]
@@ -97,14 +97,14 @@ func start(t *testing.T, tenants map[string]*tenant) *service {
 	return s
 }
 
-func (s *service) charge(msg *message.Message) error {
+func (s *tenantRouter) charge(msg *message.Message) error {
 	return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 		return s.tenants[msg.Metadata["tenant"]].db.WriteEffect(context.WithoutCancel(msg.Context()), tx, msg.UUID)
 	})
 }
 
 // publish publishes events for every tenant, each event several times.
-func (s *service) publish(t *testing.T, from, to int) {
+func (s *tenantRouter) publish(t *testing.T, from, to int) {
 	t.Helper()
 
 	for range copies {
@@ -118,7 +118,7 @@ func (s *service) publish(t *testing.T, from, to int) {
 	}
 }
 
-func (s *service) awaitEffects(t *testing.T, want int, names ...string) {
+func (s *tenantRouter) awaitEffects(t *testing.T, want int, names ...string) {
 	t.Helper()
 
 	for _, name := range names {

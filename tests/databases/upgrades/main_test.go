@@ -57,20 +57,20 @@ func buildService(commit string) (string, error) {
 	return binary, nil
 }
 
-// service is a process of testdata/service.
-type service struct{ *released.Process }
+// serviceProcess is a process of testdata/service.
+type serviceProcess struct{ *released.Process }
 
 // launchService starts a process without waiting for its migration.
-func launchService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
+func launchService(t *testing.T, commit string, db *testdb.DB, flags ...string) *serviceProcess {
 	t.Helper()
 
 	binary, err := binaries[commit]()
 	require.OK(t, err)
 
-	return &service{released.Launch(t, binary, db, append([]string{"-schema", db.Schema}, flags...)...)}
+	return &serviceProcess{released.Launch(t, binary, db, append([]string{"-schema", db.Schema}, flags...)...)}
 }
 
-func startService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
+func startService(t *testing.T, commit string, db *testdb.DB, flags ...string) *serviceProcess {
 	t.Helper()
 
 	s := launchService(t, commit, db, flags...)
@@ -80,7 +80,7 @@ func startService(t *testing.T, commit string, db *testdb.DB, flags ...string) *
 }
 
 // readOutputs returns the UUIDs of the outputs of the next events.
-func (s *service) readOutputs(t *testing.T, events int) (outputs []string) {
+func (s *serviceProcess) readOutputs(t *testing.T, events int) (outputs []string) {
 	t.Helper()
 
 	for range events {
@@ -95,7 +95,7 @@ func (s *service) readOutputs(t *testing.T, events int) (outputs []string) {
 	return outputs
 }
 
-func (s *service) deliver(t *testing.T, ids ...string) (outputs []string) {
+func (s *serviceProcess) deliver(t *testing.T, ids ...string) (outputs []string) {
 	t.Helper()
 	s.Send(t, ids...)
 

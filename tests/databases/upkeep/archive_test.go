@@ -47,7 +47,7 @@ func TestArchive(t *testing.T) {
 		}))
 		fill(t, s, 2500)
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 2500)
 		require.Equal(t, "archived", len(seen), 2500)
@@ -65,7 +65,7 @@ func TestArchive(t *testing.T) {
 			s.process(t, "e1")
 			s.makeOld(t, 2*time.Hour)
 
-			rows, err := s.Purge(t.Context(), time.Hour)
+			rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 			require.ErrorNames(t, err, "WithArchive", "the bucket is full")
 			require.Equal(t, "purged", rows, 0)
 			s.requireRows(t, "inbox", 1)
@@ -77,7 +77,7 @@ func TestArchive(t *testing.T) {
 		var s *service
 
 		s = newService(t, db, inbox.WithArchive(func(ctx context.Context, _ []inbox.Entry) error {
-			_, err := s.Forget(ctx, inbox.Event{Consumer: billing, ID: "e1"})
+			_, err := s.Inbox.Forget(ctx, inbox.Event{Consumer: billing, ID: "e1"})
 			if err == nil {
 				_, err = s.deliver("e1")
 			}
@@ -87,7 +87,7 @@ func TestArchive(t *testing.T) {
 		s.process(t, "e1", "e2")
 		s.makeOld(t, 2*time.Hour)
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 1)
 		s.requireRows(t, "inbox", 1)
@@ -110,7 +110,7 @@ func TestArchive(t *testing.T) {
 		purged := make(chan error, 1)
 
 		go func() {
-			_, err := s.Purge(context.Background(), time.Hour)
+			_, err := s.Inbox.Purge(context.Background(), time.Hour)
 			purged <- err
 		}()
 

@@ -55,19 +55,19 @@ func TestDeadLetterRetention(t *testing.T) {
 
 		require.Eventually(t, "one dead letter is left", func() bool { return s.Count(t, "inbox_payloads") == 1 })
 
-		dead := testdb.Dead(t, s)
+		dead := testdb.Dead(t, s.Inbox)
 		require.Equal(t, "dead letter", dead[0].Event.ID, "young")
 
 		s.process(t, "old") // a duplicate
 		s.RequireOnce(t)
 		require.Equal(t, "processed", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")+" WHERE processed_at IS NOT NULL"), 1)
 
-		expired := testdb.Entries(t, s, inbox.Filter{EventID: "old"})[0]
+		expired := testdb.Entries(t, s.Inbox, inbox.Filter{EventID: "old"})[0]
 		require.Equal(t, "resolution", expired.Resolution.Kind, inbox.ResolutionExpired)
 		require.ErrorNames(t, errorOf(expired), "card was refused")
 
 		require.Eventually(t, "the record is purged", func() bool {
-			n, err := s.Purge(t.Context(), 0)
+			n, err := s.Inbox.Purge(t.Context(), 0)
 			require.OK(t, err)
 
 			return n == 1

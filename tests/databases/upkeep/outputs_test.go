@@ -22,7 +22,7 @@ func TestEventsWhoseOutputsWait(t *testing.T) {
 		"Purge": func(t *testing.T, s *service, _ int) {
 			t.Helper()
 
-			_, err := s.Purge(t.Context(), time.Hour)
+			_, err := s.Inbox.Purge(t.Context(), time.Hour)
 			require.OK(t, err)
 		},
 		"Run": func(t *testing.T, s *service, left int) {

@@ -26,7 +26,7 @@ func TestPurge(t *testing.T) {
 		s.makeOld(t, 2*time.Hour)
 		s.process(t, "young")
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, int64(len(old)))
 		s.requireRows(t, "inbox", 1)
@@ -46,7 +46,7 @@ func TestPurge(t *testing.T) {
 		s.Exec(t, fmt.Sprintf(insert, time.Now().Add(time.Minute).UnixMilli(), 0, 2500))
 		s.Exec(t, fmt.Sprintf(insert, time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(), 2, 1))
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 1)
 	})
@@ -65,7 +65,7 @@ func TestPurge(t *testing.T) {
 
 		s.Exec(t, "INSERT INTO "+s.Table("inbox_payloads")+` ("key", queue, attempts, message) VALUES ($1, $2, 1, '')`, arg, arg)
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 0)
 		s.requireRows(t, "inbox", 2)
@@ -92,7 +92,7 @@ func TestPurge(t *testing.T) {
 			})
 		}
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 
 		purged.Store(true)
 		consumers.Wait()
@@ -106,7 +106,7 @@ func TestPurge(t *testing.T) {
 		s := newService(t, db, inbox.WithHooks(inbox.Hooks{Purging: func(int64, float64) { interrupt() }}))
 		fill(t, s, 2500)
 
-		rows, err := s.Purge(ctx, time.Hour)
+		rows, err := s.Inbox.Purge(ctx, time.Hour)
 		require.ErrorIs(t, err, context.Canceled)
 		require.Equal(t, "rows that are left", int64(s.Count(t, "inbox")), 2500-rows)
 
@@ -114,7 +114,7 @@ func TestPurge(t *testing.T) {
 			t.Errorf("%d rows have left at once", rows)
 		}
 
-		_, err = s.Purge(t.Context(), time.Hour)
+		_, err = s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		s.requireRows(t, "inbox", 0)
 	})
@@ -130,7 +130,7 @@ func TestPurge(t *testing.T) {
 		)
 
 		for i := range rows {
-			all.Go(func() { rows[i], errs[i] = s.Purge(t.Context(), time.Hour) })
+			all.Go(func() { rows[i], errs[i] = s.Inbox.Purge(t.Context(), time.Hour) })
 		}
 
 		all.Wait()
@@ -141,7 +141,7 @@ func TestPurge(t *testing.T) {
 			t.Errorf("purges removed %v rows, and %d are left, which should be 4100 together", rows, rest)
 		}
 
-		_, err := s.Purge(t.Context(), time.Hour) // rows that the other purge had locked
+		_, err := s.Inbox.Purge(t.Context(), time.Hour) // rows that the other purge had locked
 		require.OK(t, err)
 		s.requireRows(t, "inbox", 0)
 	}))
@@ -176,12 +176,12 @@ func TestPurge(t *testing.T) {
 		_, err = tx.ExecContext(t.Context(), "SELECT FROM "+s.Table("inbox")+" WHERE event_id = 'locked' FOR UPDATE")
 		require.OK(t, err)
 
-		rows, err := s.Purge(t.Context(), time.Hour)
+		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged", rows, 1)
 		require.OK(t, tx.Rollback())
 
-		rows, err = s.Purge(t.Context(), time.Hour)
+		rows, err = s.Inbox.Purge(t.Context(), time.Hour)
 		require.OK(t, err)
 		require.Equal(t, "purged later", rows, 1)
 	})

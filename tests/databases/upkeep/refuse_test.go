@@ -52,7 +52,7 @@ func TestRefuseOlderThan(t *testing.T) {
 		pubSub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 		old, young := idOf(time.Now().Add(-2*time.Hour)), idOf(time.Now())
 
-		sub, err := s.Subscriber(billing, pubSub, inbox.WithOrderingKey(func(*message.Message) string { return "one" }))
+		sub, err := s.Inbox.Subscriber(billing, pubSub, inbox.WithOrderingKey(func(*message.Message) string { return "one" }))
 		require.OK(t, err)
 		t.Cleanup(func() { require.OK(t, sub.Close()) })
 
@@ -69,7 +69,7 @@ func TestRefuseOlderThan(t *testing.T) {
 		require.Equal(t, "event", msg.UUID, young)
 		msg.Ack()
 
-		dead := testdb.Dead(t, s)
+		dead := testdb.Dead(t, s.Inbox)
 		require.Equal(t, "dead letters", len(dead), 1)
 		require.Equal(t, "payload", string(dead[0].Message.Payload), "payload")
 		require.ErrorNames(t, errorOf(dead[0]), "too old", "WithRefuseOlderThan")
@@ -78,7 +78,7 @@ func TestRefuseOlderThan(t *testing.T) {
 		require.Equal(t, "deaths that the hook was told of", len(died), 1)
 		require.ErrorIs(t, died[0], inbox.ErrTooOld)
 
-		n, err := s.Requeue(t.Context(), dead[0].Key) // by an operator who has checked it
+		n, err := s.Inbox.Requeue(t.Context(), dead[0].Key) // by an operator who has checked it
 		require.OK(t, err)
 		require.Equal(t, "requeued", n, 1)
 

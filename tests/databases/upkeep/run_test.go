@@ -92,16 +92,13 @@ func TestRun(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "a failing pass is logged once and repeated, and rows stay meanwhile", withSmallPool(func(t *testing.T, db *testdb.DB) {
-		var (
-			failures atomic.Int32
-			logged   = fixture.NewLog()
-		)
+		var failures atomic.Int32
 
 		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepRetry = 10 * time.Millisecond })
 
 		refused := errors.New("the bucket is full")
 		passes, archived := make(chan error, 100), make(chan int64, 100)
-		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(logged),
+		s := newService(t, db, inbox.WithRetention(time.Hour),
 			inbox.WithHooks(inbox.Hooks{
 				Upkept: func(_ context.Context, duty string, err error) {
 					if duty == "purge" {
@@ -127,9 +124,9 @@ func TestRun(t *testing.T) {
 		require.Eventually(t, "the archive has failed", func() bool { return failures.Load() > 0 })
 		require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
 		require.Equal(t, "calls", failures.Load(), 3)
-		require.Equal(t, "errors in the log", len(logged.Errors()), 1)
-		require.ErrorIs(t, logged.Errors()[0].Err, refused)
-		require.ErrorNames(t, logged.Errors()[0].Err, "WithArchive")
+		require.Equal(t, "errors in the log", len(s.Log.Errors()), 1)
+		require.ErrorIs(t, s.Log.Errors()[0].Err, refused)
+		require.ErrorNames(t, s.Log.Errors()[0].Err, "WithArchive")
 
 		require.ErrorIs(t, <-passes, refused)
 		require.ErrorNames(t, <-passes, "no bucket")
@@ -151,9 +148,7 @@ func TestLeaseLost(t *testing.T) {
 	testdb.ForEachDialect(t, "a process that has lost the lease stops", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		entered, finish := make(chan struct{}, 10), make(chan struct{})
 
-		logged := fixture.NewLog()
-
-		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(logged), inbox.WithArchive(func(context.Context, []inbox.Entry) error {
+		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithArchive(func(context.Context, []inbox.Entry) error {
 			entered <- struct{}{}
 			<-finish
 
@@ -176,7 +171,7 @@ func TestLeaseLost(t *testing.T) {
 
 		s.Exec(t, "UPDATE "+s.Table("inbox_upkeep")+" SET owner = "+other+", ends_at = "+until+" WHERE duty = 'lead'")
 		require.Eventually(t, "the process notices", func() bool {
-			return len(logged.Lines(watermill.InfoLogLevel, "lost the upkeep lease")) > 0
+			return len(s.Log.Lines(watermill.InfoLogLevel, "lost the upkeep lease")) > 0
 		})
 		close(finish)
 		stop()

@@ -21,8 +21,7 @@ const billing = "billing"
 
 // service is a consumer in same-transaction mode. The test delivers its messages.
 type service struct {
-	*testdb.DB
-	*inbox.Inbox
+	*fixture.Service
 
 	mu     sync.Mutex
 	purged []int64
@@ -33,8 +32,8 @@ type service struct {
 func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{DB: db}
-	s.Inbox = db.New(t, append([]inbox.Option{
+	s := &service{}
+	s.Service = fixture.New(t, db, append([]inbox.Option{
 		fixture.Consumer(billing),
 		inbox.WithHooks(inbox.Hooks{
 			Purged: func(_ context.Context, rows int64) {
@@ -71,7 +70,7 @@ func (s *service) told() (purged []int64, stale []inbox.Entry, died []error) {
 
 // deliver passes a message to the middleware. The handler writes its effect, and returns one output.
 func (s *service) deliver(id string) ([]*message.Message, error) {
-	return s.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	return s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return message.Messages{message.NewMessage("receipt of "+id, nil)}, s.WriteEffectInTx(msg.Context(), id)
 	})(message.NewMessage(id, message.Payload("order "+id)))
 }

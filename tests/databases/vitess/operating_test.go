@@ -33,7 +33,7 @@ func keysOf(entries []inbox.Entry) (keys []inbox.Key) {
 }
 
 // chargeEdited fails until an operator has edited the message.
-func (s *service) chargeEdited(msg *message.Message) ([]*message.Message, error) {
+func (s *shardedService) chargeEdited(msg *message.Message) ([]*message.Message, error) {
 	if string(msg.Payload) != "edited" {
 		return nil, errDeclined
 	}
@@ -138,7 +138,7 @@ func TestOperatorResolvesABlockedKey(t *testing.T) {
 }
 
 // search returns the parts that contain a text.
-func (s *service) search(t *testing.T, text string) (parts []inbox.Part) {
+func (s *shardedService) search(t *testing.T, text string) (parts []inbox.Part) {
 	t.Helper()
 
 	for query := (inbox.MessageQuery{Payload: text}); ; {

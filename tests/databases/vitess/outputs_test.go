@@ -23,7 +23,7 @@ import (
 var byID = inbox.WithShardKey(func(msg *message.Message) (string, error) { return msg.UUID, nil })
 
 // requireOutputsOnEachShard makes sure that a test covers both shards.
-func (s *service) requireOutputsOnEachShard(t *testing.T) {
+func (s *shardedService) requireOutputsOnEachShard(t *testing.T) {
 	t.Helper()
 
 	for shard := range s.keyspace.shards {
@@ -31,7 +31,7 @@ func (s *service) requireOutputsOnEachShard(t *testing.T) {
 	}
 }
 
-func (s *service) awaitOutputs(t *testing.T, want int) {
+func (s *shardedService) awaitOutputs(t *testing.T, want int) {
 	t.Helper()
 	require.Eventually(t, "published outputs are deleted", func() bool { return s.count(t, s.table+"_outputs") == want })
 }

@@ -22,14 +22,14 @@ func TestEventTouchesOneShard(t *testing.T) {
 }
 
 // requireWorkPerEvent fails unless an event costs its claim, and with TxFromContext a check of that claim, on its own shard only.
-func (s *service) requireWorkPerEvent(t *testing.T, shards []string) {
+func (s *shardedService) requireWorkPerEvent(t *testing.T, shards []string) {
 	t.Helper()
 	s.requireStatements(t, shards, viaDB, 1)
 	s.requireStatements(t, shards, viaTx, 2)
 }
 
 // requireStatements counts the statements on the inbox's tables in each MySQL's query log.
-func (s *service) requireStatements(t *testing.T, shards []string, via access, perEvent int) {
+func (s *shardedService) requireStatements(t *testing.T, shards []string, via access, perEvent int) {
 	t.Helper()
 
 	prefix, handler := fmt.Sprint(via, len(shards), "-"), s.ib.Middleware(s.chargeVia(via))

@@ -28,8 +28,8 @@ var serial atomic.Int64
 
 var errDeclined = errors.New("card declined")
 
-// service has an inbox and a table of charges, both sharded by customer.
-type service struct {
+// shardedService has an inbox and a table of charges, both sharded by customer.
+type shardedService struct {
 	*testdb.DB
 
 	ib             *inbox.Inbox
@@ -46,15 +46,15 @@ var byCustomer = map[string]inbox.Option{
 }
 
 // planService returns a service without VSchema and tables.
-func planService(t testing.TB, k *keyspace, keyType string) *service {
+func planService(t testing.TB, k *keyspace, keyType string) *shardedService {
 	t.Helper()
 
 	n := serial.Add(1)
 
-	return &service{DB: k.open(t, ""), keyspace: k, keyType: keyType, table: fmt.Sprint("inbox", n), charges: fmt.Sprint("charges", n)}
+	return &shardedService{DB: k.open(t, ""), keyspace: k, keyType: keyType, table: fmt.Sprint("inbox", n), charges: fmt.Sprint("charges", n)}
 }
 
-func newService(t testing.TB, k *keyspace, keyType string, opts ...inbox.Option) *service {
+func newService(t testing.TB, k *keyspace, keyType string, opts ...inbox.Option) *shardedService {
 	t.Helper()
 
 	s := planService(t, k, keyType)
@@ -64,7 +64,7 @@ func newService(t testing.TB, k *keyspace, keyType string, opts ...inbox.Option)
 	return s
 }
 
-func (s *service) applyVSchema(t testing.TB) {
+func (s *shardedService) applyVSchema(t testing.TB) {
 	t.Helper()
 	s.keyspace.extendVSchema(t, runProgram(t, "schema", "--dialect=mysql", "--table", s.table, "--shard-key", s.keyType, "--vschema"),
 		`{"tables": {"`+s.charges+`": {"column_vindexes": [{"column": "customer", "name": "xxhash"}]}}}`)
@@ -75,7 +75,7 @@ func (s *service) applyVSchema(t testing.TB) {
 	})
 }
 
-func (s *service) createTables(t testing.TB, opts ...inbox.Option) {
+func (s *shardedService) createTables(t testing.TB, opts ...inbox.Option) {
 	t.Helper()
 
 	// A doubled effect is a second row.
@@ -92,7 +92,7 @@ func (s *service) createTables(t testing.TB, opts ...inbox.Option) {
 	require.OK(t, s.ib.Ready(t.Context()))
 }
 
-func (s *service) newInbox(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
+func (s *shardedService) newInbox(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
 	ib, err := inbox.New(db.DB, inbox.MySQL, append([]inbox.Option{
@@ -142,7 +142,7 @@ const (
 	viaDB access = "Inbox.DB"
 )
 
-func (s *service) target(via access, msg *message.Message) dbtx {
+func (s *shardedService) target(via access, msg *message.Message) dbtx {
 	if via == viaDB {
 		return s.ib.DB()
 	}
@@ -152,7 +152,7 @@ func (s *service) target(via access, msg *message.Message) dbtx {
 	return tx
 }
 
-func (s *service) insertCharge(ctx context.Context, tx dbtx, customer, event string) error {
+func (s *shardedService) insertCharge(ctx context.Context, tx dbtx, customer, event string) error {
 	_, err := tx.ExecContext(ctx, "INSERT INTO "+s.charges+" (id, customer, event) VALUES (?, ?, ?)", serial.Add(1), customer, event)
 
 	return err
@@ -164,18 +164,18 @@ func accessOf(msg *message.Message) access {
 }
 
 // charge is a handler.
-func (s *service) charge(msg *message.Message) ([]*message.Message, error) {
+func (s *shardedService) charge(msg *message.Message) ([]*message.Message, error) {
 	return s.chargeVia(accessOf(msg))(msg)
 }
 
-func (s *service) chargeVia(via access) message.HandlerFunc {
+func (s *shardedService) chargeVia(via access) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		return nil, s.insertCharge(msg.Context(), s.target(via, msg), customerOf(msg), msg.UUID)
 	}
 }
 
 // consume runs a handler with retries and dead letters.
-func (s *service) consume(t *testing.T, name string, h message.HandlerFunc, opts ...inbox.SubscriberOption) running.Broker {
+func (s *shardedService) consume(t *testing.T, name string, h message.HandlerFunc, opts ...inbox.SubscriberOption) running.Broker {
 	t.Helper()
 
 	broker, router := running.NewBroker(), message.NewDefaultRouter(watermill.NopLogger{})
@@ -220,27 +220,27 @@ func deliver(t testing.TB, h message.HandlerFunc, messages ...*message.Message) 
 	return int(failures.Load())
 }
 
-func (s *service) count(t testing.TB, rows string) int {
+func (s *shardedService) count(t testing.TB, rows string) int {
 	t.Helper()
 
 	return s.Int(t, "SELECT COUNT(*) FROM "+rows)
 }
 
 // requireOnce fails unless n events have exactly one charge each.
-func (s *service) requireOnce(t testing.TB, n int) {
+func (s *shardedService) requireOnce(t testing.TB, n int) {
 	t.Helper()
 	require.Equal(t, "charges", s.count(t, s.charges), n)
 	require.Equal(t, "doubled events", s.count(t, "(SELECT customer, event FROM "+s.charges+" GROUP BY customer, event HAVING COUNT(*) > 1) AS doubled"), 0)
 }
 
 // awaitIdle waits until only dead letters are stored.
-func (s *service) awaitIdle(t *testing.T) {
+func (s *shardedService) awaitIdle(t *testing.T) {
 	t.Helper()
 	require.EventuallyWithin(t, 3*require.Patience, "stored messages are finished", func() bool { return s.count(t, s.table+"_payloads WHERE dead_at IS NULL") == 0 })
 }
 
 // requireInOrder fails unless each customer's events with this prefix were charged in the order of their numbers.
-func (s *service) requireInOrder(t *testing.T, prefix string) {
+func (s *shardedService) requireInOrder(t *testing.T, prefix string) {
 	t.Helper()
 	require.Equal(t, "pairs out of order", s.count(t, fmt.Sprintf(`%[1]s AS a JOIN %[1]s AS b ON a.customer = b.customer
 		WHERE a.event LIKE '%[2]s%%' AND b.event LIKE '%[2]s%%' AND a.id < b.id

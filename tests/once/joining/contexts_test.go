@@ -81,7 +81,7 @@ func TestContexts(t *testing.T) {
 		s.SetMaxOpenConns(2)
 
 		require.ErrorIs(t, s.handle(t, func(ctx context.Context) error {
-			_, err := inner.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			_, err := inner.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				return nil, errors.Join(s.write(msg.Context(), "outer"), inner.write(msg.Context(), "inner"))
 			})(newMessage(ctx))
 
@@ -91,7 +91,7 @@ func TestContexts(t *testing.T) {
 	})
 
 	on(t, testdb.All, "a handler joins although its message came with WithoutTx", func(t *testing.T, s *service) {
-		_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return nil, cmp.Or(s.write(msg.Context(), "undone"), errFailed)
 		})(newMessage(inbox.WithoutTx(t.Context())))
 		require.ErrorIs(t, err, errFailed)
@@ -120,7 +120,7 @@ func TestContexts(t *testing.T) {
 
 	everywhere(t, "a stored handler uses the pool before InTx, joins inside it, and fails after it", func(t *testing.T, s *service) {
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
-		sub, err := s.inbox.Subscriber("billing", broker)
+		sub, err := s.Inbox.Subscriber("billing", broker)
 		require.OK(t, err)
 
 		defer func() { require.OK(t, sub.Close()) }()
@@ -213,7 +213,7 @@ func TestOutsideHandlers(t *testing.T) {
 	})
 
 	on(t, []testdb.Engine{testdb.SQLite}, "New refuses the DB, and Close leaves the inbox working", func(t *testing.T, s *service) {
-		require.Equal(t, "the same value", s.inbox.DB() == s.joined, true)
+		require.Equal(t, "the same value", s.Inbox.DB() == s.joined, true)
 
 		_, err := inbox.New(s.joined, inbox.SQLite)
 		require.ErrorNames(t, err, "Inbox.DB", "pool")

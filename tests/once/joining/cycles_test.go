@@ -59,7 +59,7 @@ func TestLimitOfDB(t *testing.T) {
 		})...))
 		require.Equal(t, "increments", s.count(t), 24)
 		require.Equal(t, "the pool's own limit", s.Stats().MaxOpenConnections, 8)
-		s.log.RequireWarnings(t, "SetMaxOpenConns")
+		s.Log.RequireWarnings(t, "SetMaxOpenConns")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "applies to a pool without a limit", func(t *testing.T, db *testdb.DB) {
@@ -71,7 +71,7 @@ func TestLimitOfDB(t *testing.T) {
 			require.Equal(t, "the pool's limit", s.Stats().MaxOpenConnections, limit)
 		}
 
-		s.log.RequireWarnings(t, "SetMaxOpenConns")
+		s.Log.RequireWarnings(t, "SetMaxOpenConns")
 	})
 }
 
@@ -192,7 +192,7 @@ func TestMutexCycle(t *testing.T) {
 		go func() {
 			finished <- concurrently(inFlight, func(int) error {
 				for handled := 0; handled < rounds && t.Context().Err() == nil; {
-					if err := fixture.Handle(s.inbox, newMessage(t.Context()), addTwice); err == nil {
+					if err := fixture.Handle(s.Inbox, newMessage(t.Context()), addTwice); err == nil {
 						handled++
 					} else if !strings.Contains(err.Error(), "mutex") {
 						return err
@@ -227,7 +227,7 @@ func TestSlowHandler_with_a_queue(t *testing.T) {
 		s, calls := newWatchedService(t, db, 5, time.Minute), new(atomic.Int32)
 
 		require.OK(t, concurrently(2, func(int) error {
-			return fixture.Handle(s.inbox, message.NewMessage("1", nil), func(ctx context.Context) error {
+			return fixture.Handle(s.Inbox, message.NewMessage("1", nil), func(ctx context.Context) error {
 				calls.Add(1)
 
 				defer time.Sleep(slow)
@@ -308,7 +308,7 @@ func TestFullPool(t *testing.T) {
 			calls++
 			waits := s.Stats().WaitCount
 
-			background.Go(func() { _ = s.inbox.Run(t.Context()) })
+			background.Go(func() { _ = s.Inbox.Run(t.Context()) })
 			require.Eventually(t, "the upkeep waits", func() bool { return s.Stats().WaitCount > waits })
 			time.Sleep(5 * idleLimit / 2) // longer than the inbox needs to suspect a deadlock
 
@@ -336,7 +336,7 @@ func TestFullPool(t *testing.T) {
 	testdb.ForEach(t, engines, "does not block a handler that asks the inbox for ever", func(t *testing.T, db *testdb.DB) {
 		s := newWatchedService(t, db, 1, time.Minute)
 
-		require.ErrorNames(t, s.handleMany(t, 1, func(context.Context) error { return errorOf(s.inbox.Stats(t.Context())) })[0],
+		require.ErrorNames(t, s.handleMany(t, 1, func(context.Context) error { return errorOf(s.Inbox.Stats(t.Context())) })[0],
 			"its connection (the pool has 1)")
 	})
 
@@ -344,11 +344,11 @@ func TestFullPool(t *testing.T) {
 		s := newWatchedService(t, db, 3, time.Minute)
 
 		require.OK(t, errors.Join(s.handleMany(t, 3, func(context.Context) error {
-			require.Eventually(t, "the warning", func() bool { return len(s.log.Warnings("slow handler")) > 0 })
+			require.Eventually(t, "the warning", func() bool { return len(s.Log.Warnings("slow handler")) > 0 })
 
 			return nil
 		})...))
-		require.ErrorNames(t, s.log.Warnings("slow handler")[0].Err, "the pool of 3", "SetMaxOpenConns")
+		require.ErrorNames(t, s.Log.Warnings("slow handler")[0].Err, "the pool of 3", "SetMaxOpenConns")
 	})
 }
 
@@ -430,7 +430,7 @@ func TestSharedPool(t *testing.T) {
 				msg := <-delivered
 				defer msg.Ack()
 
-				return fixture.Handle(s.inbox, msg, func(ctx context.Context) error {
+				return fixture.Handle(s.Inbox, msg, func(ctx context.Context) error {
 					return cmp.Or(s.read(ctx), s.read(dropped), s.raise(ctx))
 				})
 			})
@@ -454,8 +454,8 @@ func TestSharedPool(t *testing.T) {
 			return cmp.Or(s.read(dropped), s.raise(ctx))
 		})...))
 		require.Equal(t, "increments", s.count(t), 2)
-		require.Equal(t, "logged repetitions", s.log.Count("no second connection"), int(calls.Load())-2)
-		s.log.RequireWarnings(t)
+		require.Equal(t, "logged repetitions", s.Log.Count("no second connection"), int(calls.Load())-2)
+		s.Log.RequireWarnings(t)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "lets handlers queue for the last connection", func(t *testing.T, db *testdb.DB) {

@@ -45,7 +45,7 @@ func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, te
 func (s *service) handleMany(t *testing.T, n int, fn func(ctx context.Context) error) []error {
 	t.Helper()
 
-	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })
+	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })
 	errs, done := make([]error, n), make(chan error)
 
 	go func() {
@@ -80,7 +80,7 @@ func nextLine() string {
 
 // reportedSites returns the call sites of the logged errors.
 func (s *service) reportedSites() (sites []any) {
-	for _, logged := range s.log.Captured()[watermill.ErrorLogLevel] {
+	for _, logged := range s.Log.Captured()[watermill.ErrorLogLevel] {
 		sites = append(sites, logged.Fields["call_site"])
 	}
 
@@ -130,7 +130,7 @@ func TestDroppedContext(t *testing.T) {
 			return cmp.Or(err, s.read(dropped), errorOf(prepared.ExecContext(ctx, "prepared")),
 				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "in a savepoint")) }))
 		})...))
-		s.log.RequireWarnings(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	onPool(t, testdb.Servers, 5, "a middleware that recovers a panic can write while another handler runs", func(t *testing.T, s *service) {
@@ -142,7 +142,7 @@ func TestDroppedContext(t *testing.T) {
 				written = s.write(dropped, "recovered")
 			}()
 
-			return errorOf(s.inbox.Middleware(func(*message.Message) ([]*message.Message, error) { panic(errFailed) })(newMessage(dropped)))
+			return errorOf(s.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { panic(errFailed) })(newMessage(dropped)))
 		}
 
 		require.OK(t, s.handle(t, func(context.Context) error { return concurrently(1, recovering) }))
@@ -171,7 +171,7 @@ func TestDroppedContext(t *testing.T) {
 
 			return cmp.Or(s.writeWith(ctx, tx, "unseen"), s.read(dropped))
 		}))
-		s.log.RequireWarnings(t, "read without its context")
+		s.Log.RequireWarnings(t, "read without its context")
 	})
 
 	onPool(t, []testdb.Engine{testdb.PQ, testdb.PGX}, 5, "generating an id is no write", func(t *testing.T, s *service) {
@@ -181,7 +181,7 @@ func TestDroppedContext(t *testing.T) {
 			return cmp.Or(s.write(ctx, "own"), s.joined.QueryRow("SELECT nextval($1)", s.Table("ids")).Scan(new(int)),
 				s.joined.QueryRow("SELECT gen_random_uuid()").Scan(new(string)))
 		}))
-		s.log.RequireWarnings(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	for _, size := range []int{3, 5} {
@@ -202,7 +202,7 @@ func TestDroppedContext(t *testing.T) {
 	onPool(t, testdb.Servers, 2, "a pool of two gets an error if a duplicate holds the other connection", func(t *testing.T, s *service) {
 		id, duplicate := watermill.NewUUID(), make(chan error, 1)
 		deliver := func(fn func() error) error {
-			return errorOf(s.inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, fn() })(message.NewMessage(id, nil)))
+			return errorOf(s.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, fn() })(message.NewMessage(id, nil)))
 		}
 
 		require.ErrorNames(t, deliver(func() error {
@@ -254,7 +254,7 @@ func TestDroppedContext(t *testing.T) {
 
 		broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 		require.OK(t, broker.Publish("orders", newMessage(t.Context())))
-		require.OK(t, errorOf(s.inbox.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
+		require.OK(t, errorOf(s.Inbox.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
 			calls.Add(1)
 
 			return cmp.Or(errorOf(s.joined.ExecContext(msg.Context(), s.increment())), errorOf(s.joined.Exec(s.increment())))
@@ -263,7 +263,7 @@ func TestDroppedContext(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- router.Run(t.Context()) }()
 
-		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.inbox)) == 1 })
+		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.Inbox)) == 1 })
 		require.OK(t, cmp.Or(router.Close(), <-ended))
 		require.Equal(t, "calls", calls.Load(), 1)
 		require.Equal(t, "increments", s.count(t), 0)
@@ -313,7 +313,7 @@ func TestDroppedContext_with_pgx(t *testing.T) {
 		require.OK(t, err)
 		t.Cleanup(pool.Close)
 
-		return pool, pgxinbox.NewPool(s.inbox, pool)
+		return pool, pgxinbox.NewPool(s.Inbox, pool)
 	}
 
 	onPool(t, engines, 5, "each write is reported, uses the pool and releases its connection", func(t *testing.T, s *service) {
@@ -360,6 +360,6 @@ func TestDroppedContext_with_pgx(t *testing.T) {
 		shared.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 
 		s := newService(t, shared, inbox.WithoutPreparedStatements())
-		require.ErrorNames(t, s.handle(t, func(context.Context) error { return pgxinbox.NewPool(s.inbox, pool).Ping(dropped) }), "whole pool of 1")
+		require.ErrorNames(t, s.handle(t, func(context.Context) error { return pgxinbox.NewPool(s.Inbox, pool).Ping(dropped) }), "whole pool of 1")
 	})
 }

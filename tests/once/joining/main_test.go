@@ -28,11 +28,9 @@ var errFailed = errors.New("failed on purpose")
 
 // service has an inbox on a pool of one connection, so a statement that fails to join cannot run at all.
 type service struct {
-	*testdb.DB
+	*fixture.Service
 
-	inbox   *inbox.Inbox
 	joined  *sql.DB
-	log     fixture.Log
 	batched bool
 }
 
@@ -42,7 +40,7 @@ func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	shared := fixture.New(t, db, append(opts, fixture.Consumer("billing"))...)
 	db.SetMaxOpenConns(1)
 
-	return &service{DB: db, inbox: shared.Inbox, joined: shared.Inbox.DB(), log: shared.Log}
+	return &service{Service: shared, joined: shared.Inbox.DB()}
 }
 
 // on runs a test on some engines, without batching.
@@ -82,7 +80,7 @@ func (s *service) handle(t *testing.T, fn func(ctx context.Context) error) error
 		return s.handleInBatch(ctx, t, fn)
 	}
 
-	return fixture.Handle(s.inbox, newMessage(ctx), fn)
+	return fixture.Handle(s.Inbox, newMessage(ctx), fn)
 }
 
 // handleInBatch queues the event between two neighbours while a first event occupies the connection. The neighbours must
@@ -99,7 +97,7 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 		blocking, queued = make(chan struct{}), make(chan struct{})
 	)
 
-	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		role := msg.Payload[0]
 		if role == blocker {
 			close(blocking)
@@ -143,7 +141,7 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 
 // hasLeftBatches reports whether an earlier event would have read from an outdated snapshot, which only happens on MySQL.
 func (s *service) hasLeftBatches() bool {
-	return len(s.log.Lines(watermill.InfoLogLevel, "without batches")) > 0 || len(s.log.Warnings("SERIALIZABLE")) > 0
+	return len(s.Log.Lines(watermill.InfoLogLevel, "without batches")) > 0 || len(s.Log.Warnings("SERIALIZABLE")) > 0
 }
 
 // requireAtomic requires that fn leaves nothing if the handler then fails, and these effects if it succeeds.
@@ -159,7 +157,7 @@ func (s *service) requireAtomic(t *testing.T, fn func(ctx context.Context) error
 // requireWarnings requires a number of logged errors that contain text.
 func (s *service) requireWarnings(t *testing.T, text string, want int) {
 	t.Helper()
-	require.Equal(t, "warnings", len(s.log.Warnings(text)), want)
+	require.Equal(t, "warnings", len(s.Log.Warnings(text)), want)
 }
 
 func (s *service) insert() string {

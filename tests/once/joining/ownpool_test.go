@@ -40,7 +40,7 @@ func TestOwnPgxPool_is_waited_for(t *testing.T) {
 
 	sleepOnPool := func(s *service, pool *pgxpool.Pool, d time.Duration) func(ctx context.Context) error {
 		return func(ctx context.Context) error {
-			return errorOf(pgxinbox.NewPool(s.inbox, pool).Exec(inbox.WithoutTx(ctx), "SELECT pg_sleep($1)", d.Seconds()))
+			return errorOf(pgxinbox.NewPool(s.Inbox, pool).Exec(inbox.WithoutTx(ctx), "SELECT pg_sleep($1)", d.Seconds()))
 		}
 	}
 

@@ -22,7 +22,7 @@ func withPgxPool(t *testing.T, sentence string, test func(t *testing.T, s *servi
 		pool, err := pgxpool.New(t.Context(), s.DSN)
 		require.OK(t, err)
 		t.Cleanup(pool.Close)
-		test(t, s, pgxinbox.NewPool(s.inbox, pool))
+		test(t, s, pgxinbox.NewPool(s.Inbox, pool))
 	})
 }
 

@@ -109,7 +109,7 @@ func TestSlowHandler(t *testing.T) {
 		var values []string
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			rows, _ := pgxinbox.NewPool(s.inbox, pool).Query(ctx, abc)
+			rows, _ := pgxinbox.NewPool(s.Inbox, pool).Query(ctx, abc)
 			defer rows.Close()
 
 			for err := callSlowService(); err == nil && rows.Next(); {
@@ -254,7 +254,7 @@ func TestSlowHandler(t *testing.T) {
 		vanished, ended := make(chan struct{}), make(chan error, 1)
 
 		deliver := func(s *service, fn func(ctx context.Context) error) error {
-			return errorOf(s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			return errorOf(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				return nil, fn(msg.Context())
 			})(message.NewMessageWithContext(t.Context(), "1", nil)))
 		}

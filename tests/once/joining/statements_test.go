@@ -108,7 +108,7 @@ func TestStatements(t *testing.T) {
 	})
 
 	on(t, testdb.All, "a failed last statement may be ignored by a handler with outputs", func(t *testing.T, s *service) {
-		outputs, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		outputs, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			err := s.write(msg.Context(), "kept")
 			_, _ = s.joined.ExecContext(msg.Context(), s.insert(), nil)
 

@@ -75,7 +75,7 @@ func (s *service) ownTx(opts *sql.TxOptions, outcome error, statements []string)
 }
 
 func (s *service) deliverTo(ctx context.Context, id string, fn work) error {
-	return errorOf(s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	return errorOf(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return nil, fn(msg.Context())
 	})(message.NewMessageWithContext(ctx, id, nil)))
 }
@@ -95,12 +95,13 @@ func TestRoundTripsPerEvent(t *testing.T) {
 	testdb.ForEach(t, testdb.Servers, "alone", func(t *testing.T, db *testdb.DB) {
 		db, line := db.ThroughWire(t)
 		db.SetTiming(t, withoutTimer)
-		s, onPool := newService(t, db, inbox.WithBatching(1)), &service{DB: db, joined: db.DB}
+		s := newService(t, db, inbox.WithBatching(1))
+		onPool := &service{Service: &fixture.Service{DB: db}, joined: db.DB}
 
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 		t.Cleanup(func() { require.OK(t, broker.Close()) })
 
-		publisher, err := s.inbox.Publisher("events", broker)
+		publisher, err := s.Inbox.Publisher("events", broker)
 		require.OK(t, err)
 
 		// The first event prepares statements, and pgx pings a connection that has been idle.
@@ -166,7 +167,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		db.SetTiming(t, withoutTimer)
 		s := newService(t, db, inbox.WithBatching(1))
 
-		publisher, err := s.inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+		publisher, err := s.Inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
 		require.OK(t, err)
 		t.Cleanup(func() { require.OK(t, publisher.Close()) })
 
@@ -178,7 +179,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 			require.Equal(t, "rows before the deletion", s.Count(t, "inbox_outputs"), events)
 
 			before := line.RoundTrips.Load()
-			fixture.DeletePublished(t, s.inbox)
+			fixture.DeletePublished(t, s.Inbox)
 			trips := line.RoundTrips.Load() - before
 
 			require.Equal(t, "rows after the deletion", s.Count(t, "inbox_outputs"), 0)
@@ -237,7 +238,7 @@ func (s *service) batchOf(t *testing.T, fn work) (calls int) {
 		nothing,
 	}
 	errs := make([]error, len(roles))
-	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return nil, roles[msg.Payload[0]](msg.Context())
 	})
 
@@ -305,7 +306,7 @@ func TestSavedRoundTripsChangeNoResult(t *testing.T) {
 	each := func(t *testing.T, db *testdb.DB, batching int, run func(t *testing.T, s *service, handler work)) {
 		t.Helper()
 
-		for name := range (&service{DB: db}).shortcuts() {
+		for name := range (&service{Service: &fixture.Service{DB: db}}).shortcuts() {
 			t.Log(name)
 			db.Exec(t, "DELETE FROM "+db.Table("effects"))
 
@@ -353,7 +354,7 @@ func TestSavedRoundTripsChangeNoResult(t *testing.T) {
 
 	on(t, postgres, "a failed claim calls no handler", func(t *testing.T, s *service) {
 		s.expectSavepoint(t)
-		s.Exec(t, "ALTER TABLE "+s.Inbox()+" ADD CONSTRAINT refuses UNIQUE (consumer)")
+		s.Exec(t, "ALTER TABLE "+s.DB.Inbox()+" ADD CONSTRAINT refuses UNIQUE (consumer)")
 		require.ErrorNames(t, s.handle(t, s.committed(s.add("a"))), "claiming", "refuses")
 		s.RequireOnce(t)
 	})

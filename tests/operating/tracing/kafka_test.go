@@ -22,6 +22,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/otelinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -33,8 +34,9 @@ func TestMain(m *testing.M) { leaks.Verify(m, leaks.OfBrokerClients()...) }
 
 // service consumes a topic, and records its spans.
 type service struct {
+	*fixture.Service
 	*otelinbox.Telemetry
-	ib         *inbox.Inbox
+
 	spans      *tracetest.InMemoryExporter
 	topic      string
 	publisher  message.Publisher
@@ -51,7 +53,7 @@ func newService(t *testing.T, db *testdb.DB) *service {
 	s.Telemetry, err = otelinbox.New(otelinbox.WithTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSyncer(s.spans))))
 	require.OK(t, err)
 
-	s.ib = db.New(t, inbox.WithHooks(s.Hooks()))
+	s.Service = fixture.New(t, db, inbox.WithHooks(s.Hooks()))
 
 	addr, err := servers.FromEnv("kafka")
 	require.OK(t, err)
@@ -127,12 +129,12 @@ func TestOneTraceOverKafka(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "in same-transaction mode, with the attempt that failed", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
-		spans := s.consume(t, s.subscriber, "process "+s.topic, s.Middleware, s.ib.Middleware)
+		spans := s.consume(t, s.subscriber, "process "+s.topic, s.Middleware, s.Inbox.Middleware)
 		s.requireOneTrace(t, spans, map[string]int{"send " + s.topic: 1, "process " + s.topic: 2, "claim": 2, "handler": 2, "commit": 1})
 	})
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "in store-then-process, over the store and a retry", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
-		sub, err := s.ib.Subscriber("billing", s.Subscriber(s.subscriber), inbox.WithBackoff(time.Millisecond, time.Millisecond))
+		sub, err := s.Inbox.Subscriber("billing", s.Subscriber(s.subscriber), inbox.WithBackoff(time.Millisecond, time.Millisecond))
 		require.OK(t, err)
 
 		spans := s.consume(t, sub, "process "+s.topic, s.Middleware)

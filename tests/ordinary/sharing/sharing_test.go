@@ -46,8 +46,8 @@ const (
 	callsPerEvent = 1.5
 )
 
-// service is a generated consumer. Each event takes one of the handler's code paths.
-type service struct {
+// workload is a generated consumer. Each event takes one of the handler's code paths.
+type workload struct {
 	paths  []path
 	events []event
 }
@@ -64,7 +64,7 @@ type event struct {
 
 // generate returns the n-th service. The first services have one operation each, because the settings that the inbox learns from
 // one operation could hide a fault in another.
-func generate(n int) (s service) {
+func generate(n int) (s workload) {
 	random := rand.New(rand.NewPCG(*seed, uint64(n)))
 	pick := func(from []operation) operation { return from[random.IntN(len(from))] }
 
@@ -102,7 +102,7 @@ func generate(n int) (s service) {
 	return s
 }
 
-func (s service) String() string {
+func (s workload) String() string {
 	var paths []string
 
 	for _, p := range s.paths {
@@ -159,7 +159,7 @@ func TestHandlersThatShareRows(t *testing.T) {
 
 // mayDeadlock reports whether a transaction of the inbox asks for a lock while it holds another. A request that waits for the same
 // row can then be a deadlock's victim at any isolation level.
-func (s service) mayDeadlock(batchSize int) bool {
+func (s workload) mayDeadlock(batchSize int) bool {
 	return slices.ContainsFunc(s.paths, func(p path) bool {
 		locks := 0
 		for _, op := range p {
@@ -171,7 +171,7 @@ func (s service) mayDeadlock(batchSize int) bool {
 }
 
 // testOnThePool shows that the generated code is correct without the inbox.
-func (s service) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int64) {
+func (s workload) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int64) {
 	t.Helper()
 
 	pool := createTables(t, db)
@@ -184,7 +184,7 @@ func (s service) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int64
 	return requestErrors
 }
 
-func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int, errorsOnPool int64) {
+func (s workload) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int, errorsOnPool int64) {
 	t.Helper()
 
 	createTables(t, db)
@@ -230,7 +230,7 @@ func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int, e
 }
 
 // deliver passes the events to handle, and the requests to web, in order and inFlight at a time.
-func (s service) deliver(t *testing.T, web repository, handle func(ctx context.Context, e event) error) (requestErrors int64) {
+func (s workload) deliver(t *testing.T, web repository, handle func(ctx context.Context, e event) error) (requestErrors int64) {
 	t.Helper()
 
 	web.deadlocks = new(atomic.Int64)
@@ -263,7 +263,7 @@ func (s service) deliver(t *testing.T, web repository, handle func(ctx context.C
 	return web.deadlocks.Load()
 }
 
-func (s service) checkInvariants(t *testing.T, r repository) {
+func (s workload) checkInvariants(t *testing.T, r repository) {
 	t.Helper()
 
 	for _, op := range operations {

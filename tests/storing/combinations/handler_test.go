@@ -88,7 +88,7 @@ func (s *service) newHandler() message.HandlerFunc {
 
 			<-ctx.Done()
 
-			return nil, s.insert(ctx, s.inbox.DB(), forbiddenEffect+msg.UUID)
+			return nil, s.insert(ctx, s.Inbox.DB(), forbiddenEffect+msg.UUID)
 		case script.early && script.action != succeed:
 			return nil, script.action.perform(ctx)
 		}
@@ -107,7 +107,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 	case s.has(boundSession):
 		return func(msg *message.Message) error {
 			bound := msg.Context().Value(sessionKey{}).(context.Context)
-			if err := errors.Join(s.insert(bound, s.inbox.DB(), msg.Metadata["effect"]), s.send(bound, sentTopic, msg)); err != nil {
+			if err := errors.Join(s.insert(bound, s.Inbox.DB(), msg.Metadata["effect"]), s.send(bound, sentTopic, msg)); err != nil {
 				return err
 			}
 
@@ -115,7 +115,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 		}
 	case s.has(repository):
 		return func(msg *message.Message) error {
-			tx, err := s.inbox.DB().BeginTx(msg.Context(), nil)
+			tx, err := s.Inbox.DB().BeginTx(msg.Context(), nil)
 			if err != nil {
 				return err
 			}
@@ -164,7 +164,7 @@ type executor interface {
 }
 
 func (s *service) insert(ctx context.Context, db executor, effect string) error {
-	return s.db.WriteEffect(ctx, db, effect)
+	return s.WriteEffect(ctx, db, effect)
 }
 
 func (a action) perform(ctx context.Context) error {

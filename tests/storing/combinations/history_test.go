@@ -72,7 +72,7 @@ func (h history) step() {
 		h.rescript(e, h.randomAction())
 	}
 
-	switch ib, n := h.service.inbox, h.random.IntN(28); {
+	switch ib, n := h.service.Inbox, h.random.IntN(28); {
 	case n < 6:
 		h.deliver(e)
 	case n < 13:
@@ -111,8 +111,8 @@ func (h history) operate(name string, e *event, act func(context.Context, ...inb
 }
 
 func (h history) edit(ctx context.Context, keys ...inbox.Key) (found int64, err error) {
-	for _, e := range testdb.Entries(h.t, h.service.inbox, inbox.Filter{Keys: keys, State: inbox.StateDead}) {
-		found, err = found+1, errors.Join(err, h.service.inbox.RequeueEdited(ctx, e.Key, e.Revision, []byte(editedOf(e.Event.ID))))
+	for _, e := range testdb.Entries(h.t, h.service.Inbox, inbox.Filter{Keys: keys, State: inbox.StateDead}) {
+		found, err = found+1, errors.Join(err, h.service.Inbox.RequeueEdited(ctx, e.Key, e.Revision, []byte(editedOf(e.Event.ID))))
 	}
 
 	return found, err
@@ -137,9 +137,9 @@ func (h history) requeueBesideSuccessor() bool {
 		h.rescript(dead, succeed)
 
 		gate := h.service.addGate(successor.id)
-		h.operate("run", successor, h.service.inbox.Requeue, h.model.requeue(successor))
+		h.operate("run", successor, h.service.Inbox.Requeue, h.model.requeue(successor))
 		require.Await(h.t, "the attempt at "+successor.id, gate.reached)
-		h.operate("meanwhile requeue", dead, h.service.inbox.Requeue, h.model.requeue(dead))
+		h.operate("meanwhile requeue", dead, h.service.Inbox.Requeue, h.model.requeue(dead))
 		close(gate.open)
 		h.model.attempt(successor)
 
@@ -189,7 +189,7 @@ func (h history) restart() {
 
 	mark := []inbox.ConsumerMark{inbox.MarkNone, inbox.MarkRetired, inbox.MarkScalesToZero}[h.random.IntN(3)]
 	h.t.Logf("mark %q", mark)
-	require.OK(h.t, h.service.inbox.MarkConsumer(h.t.Context(), consumer, mark, inbox.Attribution{}))
+	require.OK(h.t, h.service.Inbox.MarkConsumer(h.t.Context(), consumer, mark, inbox.Attribution{}))
 
 	if mark == inbox.MarkRetired {
 		h.service.awaitHealth(h.t, 0, inbox.HealthRetired)
@@ -207,7 +207,7 @@ func (h history) shutDownWhileRunning() {
 	h.service.broker.send(h.service.broker.ctx, messageOf(e))
 	require.Await(h.t, "the last handler", h.service.outlasting)
 	require.OK(h.t, h.service.router.Close())
-	require.Equal(h.t, "effects after the shutdown", h.service.db.Effects(h.t)[forbiddenEffect+e.id], 0)
+	require.Equal(h.t, "effects after the shutdown", h.service.Effects(h.t)[forbiddenEffect+e.id], 0)
 }
 
 func (h history) addEvents() []*event {
@@ -264,7 +264,7 @@ func (h history) rescript(e *event, a action) {
 	e.script = script{action: a, early: h.oneIn(3), once: h.oneIn(2), undoes: h.oneIn(4) && w.has(failingInTx)}
 
 	switch {
-	case w.wrapsHandler() && (w.has(oneConnection) || h.service.db.Engine.Dialect == inbox.SQLite): // Once refuses that
+	case w.wrapsHandler() && (w.has(oneConnection) || h.service.Engine.Dialect == inbox.SQLite): // Once refuses that
 		e.once = false
 	case !w.wrapsHandler() && w.mode.isDirect() && a == skip: // the inbox would not see the duplicates
 		e.early = false
@@ -334,7 +334,7 @@ func (h history) awaitAgreement(hurried ...inbox.Key) {
 
 	require.Eventually(h.t, fmt.Sprintf("the inbox agrees with the model (-seed %d)", *seed), func() bool {
 		if len(hurried) > 0 {
-			_, err := h.service.inbox.Requeue(h.t.Context(), hurried...)
+			_, err := h.service.Inbox.Requeue(h.t.Context(), hurried...)
 			require.OK(h.t, err)
 		}
 

@@ -36,7 +36,7 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 
 	entries, collisions := make(map[string]inbox.Entry), make(map[string]bool)
 
-	for _, entry := range testdb.Entries(t, s.inbox, inbox.Filter{Consumer: consumer}) {
+	for _, entry := range testdb.Entries(t, s.Inbox, inbox.Filter{Consumer: consumer}) {
 		entries[entry.Event.ID] = entry
 
 		if id, _, found := strings.Cut(entry.Event.ID, "#"); found {
@@ -44,7 +44,7 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 		}
 	}
 
-	effects := s.db.Effects(t)
+	effects := s.Effects(t)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,7 +86,7 @@ func (s *service) awaitHealth(t *testing.T, ready int, states ...inbox.HealthSta
 	defer func() { t.Logf("health: %+v", got) }()
 
 	require.Eventually(t, fmt.Sprintf("%d ready processes and a state in %v", ready, states), func() bool {
-		health, err := s.inbox.Health(t.Context(), 0)
+		health, err := s.Inbox.Health(t.Context(), 0)
 		require.OK(t, err)
 
 		if i := slices.IndexFunc(health.Consumers, func(c inbox.ConsumerHealth) bool { return c.Consumer == consumer }); i >= 0 {
@@ -101,7 +101,7 @@ func (s *service) awaitHealth(t *testing.T, ready int, states ...inbox.HealthSta
 func (s *service) requireErased(t *testing.T, id string) {
 	t.Helper()
 
-	for _, stored := range s.db.Lines(t, "SELECT messages FROM "+s.db.Table("inbox_outputs")) {
+	for _, stored := range s.Lines(t, "SELECT messages FROM "+s.Table("inbox_outputs")) {
 		require.Equal(t, "an output of "+id+" remains after Erase", strings.Contains(stored, outputOf(id)), false)
 	}
 }
@@ -113,7 +113,7 @@ var expectedFailures = []string{"dead-letter", "blocking-dead-letter", "handler-
 func (s *service) checkWarnings(t *testing.T) {
 	t.Helper()
 
-	logs := s.log.Errors()
+	logs := s.Log.Errors()
 	removeLogs := func(name string) (found bool) {
 		n := len(logs)
 		logs = slices.DeleteFunc(logs, func(log watermill.CapturedMessage) bool { return log.Fields["warning"] == name })

@@ -85,15 +85,15 @@ func (s *service) deletePublished(t *testing.T) {
 	t.Helper()
 
 	// A copy under a former identity stays for the retention if a subscriber has retried the publish.
-	count := "SELECT count(*) FROM " + s.db.Table("inbox_outputs") + " AS o JOIN " + s.db.Table("inbox") +
+	count := "SELECT count(*) FROM " + s.Table("inbox_outputs") + " AS o JOIN " + s.Table("inbox") +
 		" AS l ON l.key = o.key WHERE l.consumer = '" + consumer + "' AND l.event_id LIKE 'e%'"
 
 	require.Eventually(t, "all outputs are deleted", func() bool {
-		closing, err := s.inbox.Publisher("closing", publisher{s})
+		closing, err := s.Inbox.Publisher("closing", publisher{s})
 		require.OK(t, err)
 		require.OK(t, closing.Close()) // which deletes at once
 
-		return s.db.Int(t, count) == 0
+		return s.Int(t, count) == 0
 	})
 }
 
@@ -109,7 +109,7 @@ type poisonHandler struct {
 func (s *service) newPoisonHandler(t *testing.T) poisonHandler {
 	t.Helper()
 
-	return poisonHandler{publisher{s}, fixture.New(t, s.db, fixture.Consumer("failures"))}
+	return poisonHandler{publisher{s}, fixture.New(t, s.DB, fixture.Consumer("failures"))}
 }
 
 func (h poisonHandler) Publish(_ string, messages ...*message.Message) error {

@@ -29,15 +29,13 @@ func eventOf(id string) inbox.Event { return inbox.Event{Consumer: consumer, Sou
 
 // service is a real router and inbox with a wiring.
 type service struct {
+	*fixture.Service
 	wiring
 
-	db         *testdb.DB
-	inbox      *inbox.Inbox
 	events     message.Publisher // of the inbox
 	poison     message.Publisher // likewise
 	router     *message.Router
 	broadcasts *broker
-	log        fixture.Log
 	timeout    time.Duration
 
 	// Each start replaces these.
@@ -60,7 +58,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	t.Helper()
 
 	s := &service{
-		wiring: w, db: db, log: fixture.NewLog(), timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
+		wiring: w, timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
 		scripts: make(map[string]script), noted: make(map[string]observation), gates: make(map[string]gate),
 		faults: make(map[string]fault), unhang: make(chan struct{}), outlasting: make(chan struct{}, 1),
 	}
@@ -79,7 +77,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 
 	s.router.AddMiddleware(before(s.passGate))
 
-	opts := []inbox.Option{inbox.WithLogger(s.log), inbox.WithHooks(s.hooks())}
+	opts := []inbox.Option{inbox.WithHooks(s.hooks())}
 
 	for _, f := range w.features {
 		switch {
@@ -92,16 +90,15 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 		}
 	}
 
-	s.inbox = db.New(t, opts...)
-	t.Cleanup(func() { require.OK(t, s.inbox.DB().Close()) })
+	s.Service = fixture.New(t, db, opts...)
 
 	var err error
 
-	s.events, err = s.inbox.Publisher("events", publisher{s})
+	s.events, err = s.Inbox.Publisher("events", publisher{s})
 	require.OK(t, err)
 
 	if w.has(poisonTopic) {
-		s.poison, err = s.inbox.Publisher("poison", s.newPoisonHandler(t))
+		s.poison, err = s.Inbox.Publisher("poison", s.newPoisonHandler(t))
 		require.OK(t, err)
 	}
 
@@ -113,7 +110,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	}
 
 	if w.has(plugin) {
-		s.router.AddPlugin(s.inbox.Plugin)
+		s.router.AddPlugin(s.Inbox.Plugin)
 	}
 
 	running.Run(t, s.router)
@@ -121,7 +118,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	s.startHandler(t)
 
 	if w.has(heartbeat) {
-		fixture.StartUpkeep(t, s.inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 	}
 
 	return s
@@ -206,13 +203,13 @@ func (s *service) startHandler(t *testing.T) {
 func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.HandlerFunc, error) {
 	switch s.entry {
 	case viaAddHandler:
-		return s.inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // as AddHandler does
+		return s.Inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // as AddHandler does
 	case viaMiddleware:
-		h = s.inbox.Middleware(h)
+		h = s.Inbox.Middleware(h)
 	case viaInTx:
 	}
 
-	sub, err := s.inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
+	sub, err := s.Inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
 
 	return sub, inbox.RecordErrors(h), err
 }
@@ -228,10 +225,10 @@ func (s *service) addBroadcastHandler(t *testing.T) {
 	}
 
 	if s.entry == viaAddHandler {
-		_, err := s.inbox.AddConsumerHandler(s.router, broadcastHandler, topic, s.broadcasts, count)
+		_, err := s.Inbox.AddConsumerHandler(s.router, broadcastHandler, topic, s.broadcasts, count)
 		require.OK(t, err)
 	} else {
-		s.router.AddConsumerHandler(broadcastHandler, topic, s.broadcasts, count).AddMiddleware(s.inbox.Middleware)
+		s.router.AddConsumerHandler(broadcastHandler, topic, s.broadcasts, count).AddMiddleware(s.Inbox.Middleware)
 	}
 }
 
@@ -241,7 +238,7 @@ func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effe
 
 	opts = append(opts, inbox.WithoutPreparedStatements(), fixture.Consumer(name), fixture.Source(topic))
 
-	_, err := s.db.NewUnmigrated(t, opts...).Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := s.DB.NewUnmigrated(t, opts...).Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return s.insert(msg.Context(), tx, effect) })
 	})(msg)
 	require.OK(t, err)

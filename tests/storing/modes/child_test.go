@@ -58,7 +58,7 @@ func (c childSpec) run() error {
 		return err
 	}
 
-	s := &service{
+	s := &serviceSetup{
 		DB: db, mode: c.Mode,
 		sub: sub, pub: pub, topic: c.Topic.Name, publishTo: c.Invoices.Name, handlerName: billing,
 	}

@@ -36,7 +36,7 @@ func newWorld(t *testing.T, db *testdb.DB) *world {
 
 // deployment is a running service, with its own in-memory Pub/Sub, which redelivers nacked messages at once.
 type deployment struct {
-	*service
+	*serviceSetup
 	broker *gochannel.GoChannel
 	acks   *acks
 	router *message.Router
@@ -45,25 +45,25 @@ type deployment struct {
 }
 
 // deploy starts a service with the handler byTx, after applying the changes.
-func (w *world) deploy(t *testing.T, m mode, changes ...func(s *service)) *deployment {
+func (w *world) deploy(t *testing.T, m mode, changes ...func(s *serviceSetup)) *deployment {
 	t.Helper()
 
 	d := &deployment{broker: gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})}
 	d.acks = &acks{Subscriber: d.broker}
 	d.testEnded = make(chan struct{})
 	t.Cleanup(func() { close(d.testEnded) })
-	d.service = &service{
+	d.serviceSetup = &serviceSetup{
 		DB: w.DB, mode: m, sub: d.acks, pub: w.invoices, topic: orders, publishTo: invoices, handlerName: billing,
 		handle: byTx(w.DB),
 	}
 
 	for _, change := range changes {
-		change(d.service)
+		change(d.serviceSetup)
 	}
 
 	d.handle = w.runs.counting(d.handle)
 
-	router, err := d.service.router()
+	router, err := d.serviceSetup.router()
 	require.OK(t, err)
 
 	d.router = router
@@ -113,20 +113,22 @@ func (d *deployment) send(t *testing.T, ids ...string) (done chan struct{}) {
 }
 
 // handling makes the service use another handler.
-func handling(h message.HandlerFunc) func(*service) { return func(s *service) { s.handle = h } }
-
-func with(opts ...inbox.Option) func(*service) {
-	return func(s *service) { s.options = append(s.options, opts...) }
+func handling(h message.HandlerFunc) func(*serviceSetup) {
+	return func(s *serviceSetup) { s.handle = h }
 }
 
-func withSubscriber(opts ...inbox.SubscriberOption) func(*service) {
-	return func(s *service) { s.subscriber = append(s.subscriber, opts...) }
+func with(opts ...inbox.Option) func(*serviceSetup) {
+	return func(s *serviceSetup) { s.options = append(s.options, opts...) }
+}
+
+func withSubscriber(opts ...inbox.SubscriberOption) func(*serviceSetup) {
+	return func(s *serviceSetup) { s.subscriber = append(s.subscriber, opts...) }
 }
 
 var errBrokerAway = errors.New("the broker is away")
 
 // notPublishing makes publishing fail, as if the service had died before it published anything.
-func notPublishing(s *service) { s.pub = brokenPublisher{} }
+func notPublishing(s *serviceSetup) { s.pub = brokenPublisher{} }
 
 type brokenPublisher struct{}
 

@@ -39,7 +39,7 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 
 	testdb.ForEachDialect(t, "InTx in store-then-process without the middleware", migrated(func(t *testing.T, db *testdb.DB) {
 		w := newWorld(t, db)
-		d := w.deploy(t, storedPlain, handling(byInTx(db)), func(s *service) { s.pub = nil })
+		d := w.deploy(t, storedPlain, handling(byInTx(db)), func(s *serviceSetup) { s.pub = nil })
 
 		d.deliver(t, "order-1", "order-2", "order-1")
 
@@ -54,12 +54,12 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 func TestEventIsTheSameInBothModes(t *testing.T) {
 	t.Parallel()
 
-	for name, change := range map[string]func(*service){
-		"by default": func(*service) {},
+	for name, change := range map[string]func(*serviceSetup){
+		"by default": func(*serviceSetup) {},
 		"with an event time": with(inbox.WithEventTime(func(*message.Message) (time.Time, bool) {
 			return time.Date(2026, 2, 3, 4, 5, 6, 7_000_000, time.UTC), true
 		})),
-		"with a consumer that is not the handler's name": func(s *service) {
+		"with a consumer that is not the handler's name": func(s *serviceSetup) {
 			s.handlerName = "anything"
 			s.options = append(s.options, fixture.Consumer(billing))
 		},
@@ -79,7 +79,7 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 
 				var told, seen hooks
 
-				note := func(s *service) {
+				note := func(s *serviceSetup) {
 					s.handle, s.pub = seeing(db, &seen), nil
 					s.options = append(s.options, inbox.WithHooks(inbox.Hooks{Processed: told.processed, Duplicate: told.duplicate}))
 				}

@@ -47,7 +47,7 @@ func (l *luck) shuffled(ids []string) []string {
 var errUnlucky = errors.New("unlucky")
 
 // flaky makes the handler fail before or after its effect, and the publisher fail, each in a few of ten calls.
-func (l *luck) flaky(s *service) {
+func (l *luck) flaky(s *serviceSetup) {
 	handler := s.handle
 	s.handle = func(msg *message.Message) ([]*message.Message, error) {
 		chance := l.intN(10)

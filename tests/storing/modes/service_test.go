@@ -32,8 +32,8 @@ const (
 	storedPlain    mode = "store-then-process without the middleware"
 )
 
-// service is a service with one handler, between two deployments.
-type service struct {
+// serviceSetup is a service with one handler, between two deployments.
+type serviceSetup struct {
 	*testdb.DB
 	mode
 
@@ -51,7 +51,7 @@ type service struct {
 }
 
 // router creates the service's router.
-func (s *service) router() (*message.Router, error) {
+func (s *serviceSetup) router() (*message.Router, error) {
 	var err error
 
 	options := append(append(running.Batching(), inbox.WithTable(s.Inbox())), s.options...)
@@ -94,7 +94,7 @@ func (s *service) router() (*message.Router, error) {
 // over.
 const lease = 5 * time.Second
 
-func (s *service) add(router *message.Router, name string, sub message.Subscriber) {
+func (s *serviceSetup) add(router *message.Router, name string, sub message.Subscriber) {
 	if s.pub == nil {
 		router.AddConsumerHandler(name, s.topic, sub, func(msg *message.Message) error {
 			_, err := s.handle(msg)

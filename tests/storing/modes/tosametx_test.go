@@ -20,7 +20,7 @@ func (w *world) hoard(t *testing.T, ids ...string) {
 	t.Helper()
 
 	begun, proceed := make(chan struct{}, 1), make(chan struct{})
-	d := w.deploy(t, storedPlain, withSubscriber(inbox.WithConcurrency(1)), func(s *service) {
+	d := w.deploy(t, storedPlain, withSubscriber(inbox.WithConcurrency(1)), func(s *serviceSetup) {
 		s.pub = nil
 		s.handle = func(msg *message.Message) ([]*message.Message, error) {
 			begun <- struct{}{}
@@ -104,7 +104,7 @@ func TestMovingToSameTransaction(t *testing.T) {
 					<-proceed
 
 					return h(msg)
-				}), func(s *service) { s.pub = nil })
+				}), func(s *serviceSetup) { s.pub = nil })
 			before.deliver(t, "order-1")
 			require.Await(t, "the old mode", begun)
 

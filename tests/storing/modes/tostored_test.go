@@ -36,7 +36,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		before.deliver(t, "order-1")
 		before.stop(t)
 
-		after := w.deploy(t, storedPlain, handling(byInTx(db)), func(s *service) {
+		after := w.deploy(t, storedPlain, handling(byInTx(db)), func(s *serviceSetup) {
 			s.pub, s.outside = nil, []message.HandlerMiddleware{inbox.RecordErrors}
 		})
 		after.deliver(t, "order-1", "order-2")

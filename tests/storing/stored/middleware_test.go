@@ -19,15 +19,15 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// service is a router with a handler for stored messages, which publishes invoices.
-type service struct {
+// invoicingRouter is a router with a handler for stored messages, which publishes invoices.
+type invoicingRouter struct {
 	broker   *broker
 	invoices func() []*message.Message // returns those published so far
 	runs     atomic.Int32              // of the handler
 }
 
 // serve runs a service until the test ends. Its publisher fails this many times with errBroken.
-func serve(t testing.TB, ib *inbox.Inbox, h func(run int, msg *message.Message) ([]*message.Message, error), failures int, opts ...inbox.SubscriberOption) *service {
+func serve(t testing.TB, ib *inbox.Inbox, h func(run int, msg *message.Message) ([]*message.Message, error), failures int, opts ...inbox.SubscriberOption) *invoicingRouter {
 	t.Helper()
 
 	return serveBehind(t, ib, ib, h, failures, opts...)
@@ -36,13 +36,13 @@ func serve(t testing.TB, ib *inbox.Inbox, h func(run int, msg *message.Message) 
 // serveBehind is serve with different inboxes for the subscriber and the middleware.
 func serveBehind(
 	t testing.TB, subscribed, ib *inbox.Inbox, h func(run int, msg *message.Message) ([]*message.Message, error), failures int, opts ...inbox.SubscriberOption,
-) *service {
+) *invoicingRouter {
 	t.Helper()
 
 	pubsub := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
 
-	s := &service{broker: newBroker(), invoices: running.Collect(t, pubsub, "invoices")}
+	s := &invoicingRouter{broker: newBroker(), invoices: running.Collect(t, pubsub, "invoices")}
 	sub, err := subscribed.Subscriber(billing, s.broker, opts...)
 	require.OK(t, err)
 
@@ -60,7 +60,7 @@ func serveBehind(
 	return s
 }
 
-func (s *service) store(t testing.TB, ids ...string) {
+func (s *invoicingRouter) store(t testing.TB, ids ...string) {
 	t.Helper()
 
 	for _, msg := range deliveries(ids...) {
@@ -69,7 +69,7 @@ func (s *service) store(t testing.TB, ids ...string) {
 	}
 }
 
-func (s *service) requireRuns(t testing.TB, want int) {
+func (s *invoicingRouter) requireRuns(t testing.TB, want int) {
 	t.Helper()
 	require.Equal(t, "runs of the handler", int(s.runs.Load()), want)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // placing returns a command handler that writes its effect, and fails in its first runs.
-func (s *service) placing(runs *int, failures int) cqrs.CommandHandler {
+func (s *cqrsRouter) placing(runs *int, failures int) cqrs.CommandHandler {
 	return cqrs.NewCommandHandler("place-order", func(ctx context.Context, cmd *placeOrder) error {
 		if err := s.db.WriteEffectInTx(ctx, "place "+cmd.Order); err != nil {
 			return err
@@ -36,7 +36,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		var runs int
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addCommandHandler(t, false, nil, s.placing(&runs, 2))
 		s.start(t)
 
@@ -54,7 +54,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		var runs int
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addCommandHandler(t, true, nil, s.placing(&runs, 1))
 		s.start(t)
 
@@ -72,7 +72,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		var runs int
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addCommandHandler(t, true, func(p cqrs.CommandProcessorOnHandleParams) error {
 			return inbox.InTx(p.Message.Context(), func(*sql.Tx) error {
 				return p.Handler.Handle(p.Message.Context(), p.Command)
@@ -96,7 +96,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		var runs int
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addCommandHandler(t, false, func(p cqrs.CommandProcessorOnHandleParams) error {
 			err := p.Handler.Handle(p.Message.Context(), p.Command)
 			if errors.Is(err, errBusiness) {

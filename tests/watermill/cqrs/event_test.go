@@ -12,7 +12,7 @@ import (
 )
 
 // noting returns an event handler that writes its name and the order, and fails in its first runs.
-func (s *service) noting(name string, failures int) func(context.Context, *orderPlaced) error {
+func (s *cqrsRouter) noting(name string, failures int) func(context.Context, *orderPlaced) error {
 	runs := 0
 
 	return func(ctx context.Context, ev *orderPlaced) error {
@@ -35,7 +35,7 @@ func TestEventProcessor(t *testing.T) {
 	t.Run("each handler is a consumer by its own name and sees an event once", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addEventHandlers(t, false,
 			cqrs.NewEventHandler("invoice", s.noting("invoice", 0)),
 			cqrs.NewEventHandler("ship", s.noting("ship", 2)))
@@ -52,7 +52,7 @@ func TestEventProcessor(t *testing.T) {
 	t.Run("the event bus gives every Publish an id of its own, so publishing again is another event", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addEventHandlers(t, false, cqrs.NewEventHandler("invoice", s.noting("invoice", 0)))
 		s.start(t)
 
@@ -83,7 +83,7 @@ func TestEventProcessor(t *testing.T) {
 	t.Run("AckOnUnknownEvent records the event as handled", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addEventHandlers(t, true, cqrs.NewEventHandler("invoice", s.noting("invoice", 0)))
 		s.start(t)
 
@@ -99,7 +99,7 @@ func TestEventGroupProcessor(t *testing.T) {
 	t.Run("the handlers of a group are one consumer, by the group's name", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addGroup(t, "order-events", false,
 			cqrs.NewGroupEventHandler(s.noting("invoice", 0)),
 			cqrs.NewGroupEventHandler(s.noting("ship", 0)))
@@ -118,7 +118,7 @@ func TestEventGroupProcessor(t *testing.T) {
 
 		var afterFailure map[string]int
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		ship := s.noting("ship", 1)
 		invoices := 0
 
@@ -146,7 +146,7 @@ func TestEventGroupProcessor(t *testing.T) {
 	t.Run("danger: AckOnUnknownEvent hides the event from a handler that is added later", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.addGroup(t, "order-events", true, cqrs.NewGroupEventHandler(s.noting("invoice", 0)))
 		s.start(t)
 		s.deliver(t, "e1", orderCancelled{"o1"})
@@ -162,7 +162,7 @@ func TestEventGroupProcessor(t *testing.T) {
 	t.Run("ErrSkip from a middleware leaves unknown events to a handler that is added later", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t)
+		s := newCQRSRouter(t)
 		s.AddMiddleware(skipUnless(marshaler.Name(orderPlaced{})))
 		s.addGroup(t, "order-events", false, cqrs.NewGroupEventHandler(s.noting("invoice", 0)))
 		s.start(t)
@@ -179,13 +179,13 @@ func TestEventGroupProcessor(t *testing.T) {
 }
 
 // nextVersion returns the service after a deployment: with the same database, and other handlers.
-func (s *service) nextVersion(t testing.TB) *service {
+func (s *cqrsRouter) nextVersion(t testing.TB) *cqrsRouter {
 	t.Helper()
 
-	return newServiceOn(t, s.db)
+	return newCQRSRouterOn(t, s.db)
 }
 
-func (s *service) refunding() cqrs.GroupEventHandler {
+func (s *cqrsRouter) refunding() cqrs.GroupEventHandler {
 	return cqrs.NewGroupEventHandler(func(ctx context.Context, ev *orderCancelled) error {
 		return s.db.WriteEffectInTx(ctx, "refund "+ev.Order)
 	})

@@ -21,7 +21,7 @@ import (
 
 // desk is a service that answers commands.
 type desk struct {
-	*service
+	*cqrsRouter
 	ib      *inbox.Inbox
 	bus     *cqrs.CommandBus
 	backend requestreply.Backend[requestreply.NoResult]
@@ -50,7 +50,7 @@ func (s *sentAnswers) Publish(topic string, messages ...*message.Message) error 
 }
 
 // newDesk returns a service with one command handler, which is done when it has answered.
-func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *service, run int) error) *desk {
+func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *cqrsRouter, run int) error) *desk {
 	t.Helper()
 
 	db := testdb.OpenWithEffects(t, testdb.Default())
@@ -59,7 +59,7 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *se
 	answers := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	t.Cleanup(func() { require.OK(t, answers.Close()) })
 
-	d := &desk{service: &service{router, db, pubsub}, ib: db.New(t), sent: &sentAnswers{Publisher: answers, db: db, t: t}}
+	d := &desk{cqrsRouter: &cqrsRouter{router, db, pubsub}, ib: db.New(t), sent: &sentAnswers{Publisher: answers, db: db, t: t}}
 	r := replies{d.sent, func(err error) bool { return errors.Is(err, errBusiness) }}
 	router.AddMiddleware(r.Send, d.ib.Middleware, r.Keep)
 
@@ -97,7 +97,7 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *se
 				return err
 			}
 
-			return place(ctx, d.service, run)
+			return place(ctx, d.cqrsRouter, run)
 		}))
 	running.Run(t, router)
 	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
@@ -126,7 +126,7 @@ func TestRequestReply(t *testing.T) {
 		t.Parallel()
 
 		runs := 0
-		d := newDesk(t, false, func(_ context.Context, _ *service, run int) error { runs = run; return errBusiness })
+		d := newDesk(t, false, func(_ context.Context, _ *cqrsRouter, run int) error { runs = run; return errBusiness })
 
 		for range 2 {
 			require.ErrorNames(t, d.ask(t, "o1"), errBusiness.Error())
@@ -142,7 +142,7 @@ func TestRequestReply(t *testing.T) {
 		t.Run("the caller is told of a success when it is committed, and not if the commit fails", func(t *testing.T) {
 			t.Parallel()
 
-			d := newDesk(t, false, func(ctx context.Context, s *service, run int) error {
+			d := newDesk(t, false, func(ctx context.Context, s *cqrsRouter, run int) error {
 				if run > 1 {
 					return nil
 				}
@@ -160,7 +160,7 @@ func TestRequestReply(t *testing.T) {
 	t.Run("another error is no answer: the command is undone and tried again", func(t *testing.T) {
 		t.Parallel()
 
-		d := newDesk(t, false, func(_ context.Context, _ *service, run int) error {
+		d := newDesk(t, false, func(_ context.Context, _ *cqrsRouter, run int) error {
 			if run < 3 {
 				return errors.New("the warehouse does not answer")
 			}
@@ -176,7 +176,7 @@ func TestRequestReply(t *testing.T) {
 		t.Parallel()
 
 		runs := 0
-		d := newDesk(t, false, func(_ context.Context, _ *service, run int) error { runs = run; return nil })
+		d := newDesk(t, false, func(_ context.Context, _ *cqrsRouter, run int) error { runs = run; return nil })
 		d.sent.failures = 2
 
 		for range 2 {
@@ -192,7 +192,7 @@ func TestRequestReply(t *testing.T) {
 	t.Run("AckCommandErrors, which would commit half of the work, is refused", func(t *testing.T) {
 		t.Parallel()
 
-		d := newDesk(t, true, func(_ context.Context, _ *service, run int) error {
+		d := newDesk(t, true, func(_ context.Context, _ *cqrsRouter, run int) error {
 			if run == 1 {
 				return errBusiness
 			}
@@ -206,7 +206,7 @@ func TestRequestReply(t *testing.T) {
 }
 
 // failCommit writes what a deferred constraint refuses.
-func (s *service) failCommit(ctx context.Context) error {
+func (s *cqrsRouter) failCommit(ctx context.Context) error {
 	tx, _ := inbox.TxFromContext(ctx)
 	_, err := tx.ExecContext(ctx, "INSERT INTO "+s.db.Table("orders")+" VALUES ('o1', 'missing')")
 

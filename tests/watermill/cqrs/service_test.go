@@ -25,21 +25,21 @@ var (
 	errBusiness = errors.New("out of stock")
 )
 
-// service is a router with a database, and an in-memory Pub/Sub that redelivers nacked messages at once.
-type service struct {
+// cqrsRouter is a router with a database, and an in-memory Pub/Sub that redelivers nacked messages at once.
+type cqrsRouter struct {
 	*message.Router
 	db     *testdb.DB
 	pubsub *gochannel.GoChannel
 }
 
-// newService returns a service that has the inbox in front of all handlers.
-func newService(t testing.TB) *service {
+// newCQRSRouter returns a service that has the inbox in front of all handlers.
+func newCQRSRouter(t testing.TB) *cqrsRouter {
 	t.Helper()
 
-	return newServiceOn(t, testdb.OpenWithEffects(t, testdb.Default()))
+	return newCQRSRouterOn(t, testdb.OpenWithEffects(t, testdb.Default()))
 }
 
-func newServiceOn(t testing.TB, db *testdb.DB) *service {
+func newCQRSRouterOn(t testing.TB, db *testdb.DB) *cqrsRouter {
 	t.Helper()
 
 	router := running.NewRouter(t)
@@ -47,17 +47,17 @@ func newServiceOn(t testing.TB, db *testdb.DB) *service {
 
 	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 
-	return &service{router, db, pubsub}
+	return &cqrsRouter{router, db, pubsub}
 }
 
-func (s *service) start(t testing.TB) {
+func (s *cqrsRouter) start(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() { require.OK(t, s.pubsub.Close()) })
 	running.Run(t, s.Router)
 }
 
 // deliver publishes a command or event with this id, and returns when all its handlers have acked it.
-func (s *service) deliver(t testing.TB, id string, v any) {
+func (s *cqrsRouter) deliver(t testing.TB, id string, v any) {
 	t.Helper()
 
 	msg, err := marshaler.Marshal(v)
@@ -68,14 +68,14 @@ func (s *service) deliver(t testing.TB, id string, v any) {
 }
 
 // requireRecorded fails unless the ledger has exactly these rows, each in the form "consumer, type, id".
-func (s *service) requireRecorded(t testing.TB, want ...string) {
+func (s *cqrsRouter) requireRecorded(t testing.TB, want ...string) {
 	t.Helper()
 
 	got := s.db.Lines(t, "SELECT consumer, event_type, event_id FROM "+s.db.Table("inbox")+" ORDER BY 1, 2, 3")
 	require.Equal(t, "recorded events", got, want)
 }
 
-func (s *service) addEventHandlers(t testing.TB, ackUnknown bool, handlers ...cqrs.EventHandler) {
+func (s *cqrsRouter) addEventHandlers(t testing.TB, ackUnknown bool, handlers ...cqrs.EventHandler) {
 	t.Helper()
 
 	p, err := cqrs.NewEventProcessorWithConfig(s.Router, cqrs.EventProcessorConfig{
@@ -90,7 +90,7 @@ func (s *service) addEventHandlers(t testing.TB, ackUnknown bool, handlers ...cq
 	require.OK(t, p.AddHandlers(handlers...))
 }
 
-func (s *service) addGroup(t testing.TB, name string, ackUnknown bool, handlers ...cqrs.GroupEventHandler) {
+func (s *cqrsRouter) addGroup(t testing.TB, name string, ackUnknown bool, handlers ...cqrs.GroupEventHandler) {
 	t.Helper()
 
 	p, err := cqrs.NewEventGroupProcessorWithConfig(s.Router, cqrs.EventGroupProcessorConfig{
@@ -108,7 +108,7 @@ func (s *service) addGroup(t testing.TB, name string, ackUnknown bool, handlers 
 }
 
 // addCommandHandler adds a handler. onHandle may be nil.
-func (s *service) addCommandHandler(
+func (s *cqrsRouter) addCommandHandler(
 	t testing.TB, ackErrors bool, onHandle cqrs.CommandProcessorOnHandleFn, h cqrs.CommandHandler,
 ) {
 	t.Helper()

@@ -46,10 +46,10 @@ func (s *service) countCall(*message.Message) error {
 }
 
 var broadcastWirings = map[string]func(t *testing.T, s *service){
-	"Middleware": func(t *testing.T, s *service) { s.startManually(t, s.countCall, s.ib.Middleware) },
+	"Middleware": func(t *testing.T, s *service) { s.startManually(t, s.countCall, s.Inbox.Middleware) },
 	"AddHandler": func(t *testing.T, s *service) { s.start(t, s.countCall) },
 	"cqrsinbox": func(t *testing.T, s *service) {
-		processor, err := cqrsinbox.NewEventProcessor(s.ib, s.router, cqrs.EventProcessorConfig{
+		processor, err := cqrsinbox.NewEventProcessor(s.Inbox, s.router, cqrs.EventProcessorConfig{
 			GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) { return "orders", nil },
 			SubscriberConstructor:  func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) { return s.pubsub, nil },
 			Marshaler:              cqrs.JSONMarshaler{},
@@ -68,7 +68,7 @@ func TestBroadcast_handler(t *testing.T) {
 		testdb.ForEachDialect(t, "gets one warning under "+name, func(t *testing.T, db *testdb.DB) {
 			for _, s := range broadcast(t, db, start) {
 				require.Equal(t, "calls", s.calls.Load(), 10)
-				require.Eventually(t, "the lookup has ended", func() bool { return len(s.log.Captured()[watermill.ErrorLogLevel]) > 0 })
+				require.Eventually(t, "the lookup has ended", func() bool { return len(s.Log.Captured()[watermill.ErrorLogLevel]) > 0 })
 				s.requireOneWarning(t, "its own queue", "WithoutHandlers", "on a shared queue change nothing", "a guess")
 			}
 		})
@@ -90,16 +90,16 @@ func TestWithoutHandlers(t *testing.T) {
 		t.Parallel()
 
 		s := newService(t, inbox.WithoutHandlers("cache"))
-		s.startManually(t, s.failing(1), s.ib.Middleware)
+		s.startManually(t, s.failing(1), s.Inbox.Middleware)
 		s.deliver(t, "e1", "e1")
-		s.db.RequireOnce(t, "e1")
+		s.RequireOnce(t, "e1")
 	})
 
 	t.Run("lets Watermill ack a failed command", func(t *testing.T) {
 		t.Parallel()
 
 		s := newService(t, inbox.WithoutHandlers("cache"))
-		processor, err := cqrsinbox.NewCommandProcessor(s.ib, s.router, cqrs.CommandProcessorConfig{
+		processor, err := cqrsinbox.NewCommandProcessor(s.Inbox, s.router, cqrs.CommandProcessorConfig{
 			GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) { return "orders", nil },
 			SubscriberConstructor: func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
 				return s.pubsub, nil
@@ -116,7 +116,7 @@ func TestWithoutHandlers(t *testing.T) {
 		msg, err := cqrs.JSONMarshaler{}.Marshal(invalidate{})
 		require.OK(t, err)
 		running.Publish(t, s.pubsub, "orders", msg)
-		s.db.RequireOnce(t, "kept")
+		s.RequireOnce(t, "kept")
 		s.requireQuiet(t)
 	})
 
@@ -125,10 +125,10 @@ func TestWithoutHandlers(t *testing.T) {
 
 		s := newService(t, inbox.WithoutHandlers("cache"))
 
-		_, err := s.ib.Subscriber("cache", s.pubsub)
+		_, err := s.Inbox.Subscriber("cache", s.pubsub)
 		require.ErrorNames(t, err, "cache", "WithoutHandlers")
 
-		_, err = inbox.New(s.db.DB, s.db.Engine.Dialect, inbox.WithoutHandlers("cache", ""))
+		_, err = inbox.New(s.DB.DB, s.Engine.Dialect, inbox.WithoutHandlers("cache", ""))
 		require.ErrorNames(t, err, "WithoutHandlers", "empty")
 	})
 }

@@ -64,7 +64,7 @@ func TestCQRS(t *testing.T) {
 		t.Parallel()
 
 		s := newService(t)
-		s.router.AddMiddleware(s.ib.Middleware, retry)
+		s.router.AddMiddleware(s.Inbox.Middleware, retry)
 
 		config := s.eventConfig()
 		config.AckOnUnknownEvent = true
@@ -76,7 +76,7 @@ func TestCQRS(t *testing.T) {
 			return p.Handler.Handle(p.Message.Context(), p.Event)
 		}
 
-		p, err := cqrsinbox.NewEventProcessor(s.ib, s.router, config, quickly)
+		p, err := cqrsinbox.NewEventProcessor(s.Inbox, s.router, config, quickly)
 		require.OK(t, err)
 		require.OK(t, p.AddHandlers(cqrs.NewEventHandler("billing", s.charging(4))))
 		running.Run(t, s.router)
@@ -93,7 +93,7 @@ func TestCQRS(t *testing.T) {
 			t.Parallel()
 
 			s := newService(t)
-			p, err := cqrsinbox.NewEventProcessor(s.ib, s.router, s.eventConfig(), inbox.WithMaxAttempts(1))
+			p, err := cqrsinbox.NewEventProcessor(s.Inbox, s.router, s.eventConfig(), inbox.WithMaxAttempts(1))
 			require.OK(t, err)
 			require.OK(t, p.AddHandlers(cqrs.NewEventHandler("billing", s.charging(0))))
 			running.Run(t, s.router)
@@ -110,7 +110,7 @@ func TestCQRS(t *testing.T) {
 
 		duplicates := 0
 		s := newService(t, inbox.WithHooks(inbox.Hooks{Duplicate: func(context.Context, inbox.Event) { duplicates++ }}))
-		p, err := cqrsinbox.NewEventGroupProcessor(s.ib, s.router, cqrs.EventGroupProcessorConfig{
+		p, err := cqrsinbox.NewEventGroupProcessor(s.Inbox, s.router, cqrs.EventGroupProcessorConfig{
 			GenerateSubscribeTopic: ordersTopic[cqrs.EventGroupProcessorGenerateSubscribeTopicParams],
 			SubscriberConstructor:  subscriberOf[cqrs.EventGroupProcessorSubscriberConstructorParams](s.pubsub),
 			Marshaler:              marshaler,
@@ -139,7 +139,7 @@ func TestCQRS(t *testing.T) {
 		config := s.commandConfig()
 		config.AckCommandHandlingErrors = true
 
-		p, err := cqrsinbox.NewCommandProcessor(s.ib, s.router, config, quickly)
+		p, err := cqrsinbox.NewCommandProcessor(s.Inbox, s.router, config, quickly)
 		require.OK(t, err)
 		require.OK(t, p.AddHandlers(cqrs.NewCommandHandler("billing", s.charging(1))))
 		running.Run(t, s.router)
@@ -147,7 +147,7 @@ func TestCQRS(t *testing.T) {
 		s.sendTwice(t, "c1", order{"o1"})
 		s.sendTwice(t, "c2", order{"o2"})
 		s.awaitDeadLetter(t, errBusiness.Error())
-		s.db.RequireOnce(t, "charge o2")
+		s.RequireOnce(t, "charge o2")
 	})
 
 	t.Run("bad arguments are named", func(t *testing.T) {
@@ -158,13 +158,13 @@ func TestCQRS(t *testing.T) {
 		_, err := cqrsinbox.NewEventProcessor(nil, s.router, s.eventConfig())
 		require.ErrorNames(t, err, "inbox is nil")
 
-		_, err = cqrsinbox.NewCommandProcessor(s.ib, s.router, cqrs.CommandProcessorConfig{})
+		_, err = cqrsinbox.NewCommandProcessor(s.Inbox, s.router, cqrs.CommandProcessorConfig{})
 		require.ErrorNames(t, err, "Marshaler", "SubscriberConstructor")
 
-		_, err = cqrsinbox.NewRequestProcessor(s.ib, s.router, s.commandConfig(), &cqrsinbox.Replies{})
+		_, err = cqrsinbox.NewRequestProcessor(s.Inbox, s.router, s.commandConfig(), &cqrsinbox.Replies{})
 		require.ErrorNames(t, err, "Publisher is nil")
 
-		p, err := cqrsinbox.NewEventProcessor(s.ib, s.router, s.eventConfig(), inbox.WithConcurrency(0))
+		p, err := cqrsinbox.NewEventProcessor(s.Inbox, s.router, s.eventConfig(), inbox.WithConcurrency(0))
 		require.OK(t, err)
 		require.ErrorNames(t, p.AddHandlers(cqrs.NewEventHandler("billing", s.charging(0))), "WithConcurrency(0)")
 	})

@@ -42,7 +42,7 @@ func TestAddHandler_is_safe_in_every_middleware_order(t *testing.T) {
 
 		var ids []string
 
-		for i, order := range permutations([]message.HandlerMiddleware{s.ib.Middleware, retry, poison, ignore}) {
+		for i, order := range permutations([]message.HandlerMiddleware{s.Inbox.Middleware, retry, poison, ignore}) {
 			id := fmt.Sprint("order ", i)
 			ids = append(ids, id)
 
@@ -50,7 +50,7 @@ func TestAddHandler_is_safe_in_every_middleware_order(t *testing.T) {
 			s.router, s.pubsub = message.NewDefaultRouter(nil), newPubSub(t)
 			s.router.AddMiddleware(order[:2]...)
 
-			handler, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(2))
+			handler, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(2))
 			require.OK(t, err)
 			handler.AddMiddleware(order[2])
 			s.router.AddMiddleware(order[3])
@@ -63,7 +63,7 @@ func TestAddHandler_is_safe_in_every_middleware_order(t *testing.T) {
 
 		s.awaitOnce(t, ids...)
 
-		for _, warning := range s.log.Captured()[watermill.ErrorLogLevel] {
+		for _, warning := range s.Log.Captured()[watermill.ErrorLogLevel] {
 			require.ErrorNames(t, errors.New(warning.Msg), "remove PoisonQueue")
 		}
 	})
@@ -81,9 +81,9 @@ func TestAddHandler(t *testing.T) {
 
 		letter := s.awaitDeadLetter(t, errBusiness.Error())
 		require.Equal(t, "key", letter.Key, inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}))
-		s.db.RequireOnce(t)
+		s.RequireOnce(t)
 
-		_, err := s.ib.Requeue(t.Context(), letter.Key)
+		_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 		require.OK(t, err)
 		s.awaitOnce(t, "e1")
 	})
@@ -95,7 +95,7 @@ func TestAddHandler(t *testing.T) {
 		s.start(t, s.failing(0))
 		s.deliver(t, "00000000-0000-0000-0000-000000000000")
 		s.awaitDeadLetter(t, inbox.ErrNoEventID.Error())
-		s.db.RequireOnce(t)
+		s.RequireOnce(t)
 	})
 
 	testdb.ForEachDialect(t, "deduplicates requeued dead letters once their ids can be found", func(t *testing.T, db *testdb.DB) {
@@ -113,8 +113,8 @@ func TestAddHandler(t *testing.T) {
 		fixed.Store(true)
 		s.deliver(t, "e2")
 
-		for _, letter := range testdb.Dead(t, s.ib) {
-			_, err := s.ib.Requeue(t.Context(), letter.Key)
+		for _, letter := range testdb.Dead(t, s.Inbox) {
+			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 			require.OK(t, err)
 		}
 
@@ -147,8 +147,8 @@ func TestAddHandler(t *testing.T) {
 		flaky := &flakyPublisher{Publisher: out}
 		flaky.failures.Store(1)
 
-		_, err := s.ib.AddHandler(s.router, "billing", "orders", s.pubsub, "invoices", flaky,
-			s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.AddHandler(s.router, "billing", "orders", s.pubsub, "invoices", flaky,
+			s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				return []*message.Message{msg}, s.failing(0)(msg)
 			}), quickly)
 		require.OK(t, err)
@@ -210,13 +210,13 @@ func TestAddHandler(t *testing.T) {
 		errOf := func(_ *message.Handler, err error) error { return err }
 
 		for cause, err := range map[string]error{
-			"router is nil":      errOf(s.ib.AddConsumerHandler(nil, "a", "orders", s.pubsub, h)),
-			"subscriber of":      errOf(s.ib.AddConsumerHandler(s.router, "a", "orders", nil, h)),
-			"function is nil":    errOf(s.ib.AddConsumerHandler(s.router, "a", "orders", s.pubsub, nil)),
-			"is empty":           errOf(s.ib.AddConsumerHandler(s.router, "", "orders", s.pubsub, h)),
-			"WithMaxAttempts(0)": errOf(s.ib.AddConsumerHandler(s.router, "a", "orders", s.pubsub, h, inbox.WithMaxAttempts(0))),
-			"already exists":     errOf(s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, h, quickly)),
-			"publisher is nil":   errOf(s.ib.AddHandler(s.router, "a", "orders", s.pubsub, "out", nil, message.PassthroughHandler)),
+			"router is nil":      errOf(s.Inbox.AddConsumerHandler(nil, "a", "orders", s.pubsub, h)),
+			"subscriber of":      errOf(s.Inbox.AddConsumerHandler(s.router, "a", "orders", nil, h)),
+			"function is nil":    errOf(s.Inbox.AddConsumerHandler(s.router, "a", "orders", s.pubsub, nil)),
+			"is empty":           errOf(s.Inbox.AddConsumerHandler(s.router, "", "orders", s.pubsub, h)),
+			"WithMaxAttempts(0)": errOf(s.Inbox.AddConsumerHandler(s.router, "a", "orders", s.pubsub, h, inbox.WithMaxAttempts(0))),
+			"already exists":     errOf(s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, h, quickly)),
+			"publisher is nil":   errOf(s.Inbox.AddHandler(s.router, "a", "orders", s.pubsub, "out", nil, message.PassthroughHandler)),
 		} {
 			require.ErrorNames(t, err, cause)
 		}
@@ -235,7 +235,7 @@ func (s *service) deliverTogether(t *testing.T) (ids []string) {
 	}
 
 	s.deliver(t, ids...)
-	require.Eventually(t, "all effects", func() bool { return len(s.db.Effects(t)) == len(ids) })
+	require.Eventually(t, "all effects", func() bool { return len(s.Effects(t)) == len(ids) })
 
 	return ids
 }

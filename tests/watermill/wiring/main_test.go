@@ -31,9 +31,8 @@ var (
 
 // service is a router with an inbox, and a Pub/Sub whose Publish waits for the ack.
 type service struct {
-	db     *testdb.DB
-	ib     *inbox.Inbox
-	log    fixture.Log
+	*fixture.Service
+
 	router *message.Router
 	pubsub *gochannel.GoChannel
 	calls  atomic.Int32
@@ -48,9 +47,9 @@ func newService(t *testing.T, opts ...inbox.Option) *service {
 func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{db: db, log: fixture.NewLog(), router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
-	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log), fixture.StoringFirst)...)
-	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) }) // a test may have replaced the inbox
+	s := &service{router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
+	s.Service = fixture.New(t, db, append(opts, fixture.StoringFirst)...)
+	t.Cleanup(func() { require.OK(t, s.Inbox.DB().Close()) }) // a test may have replaced the inbox
 
 	return s
 }
@@ -72,11 +71,11 @@ func newPoisonQueue(t *testing.T) (_ message.HandlerMiddleware, poisoned func() 
 }
 
 func (s *service) insert() string {
-	return s.db.InsertEffect()
+	return s.InsertEffect()
 }
 
 func (s *service) write(ctx context.Context, effect string) error {
-	return s.db.WriteEffect(ctx, s.ib.DB(), effect)
+	return s.WriteEffect(ctx, s.Inbox.DB(), effect)
 }
 
 // writeAndFail writes an effect, and then fails if this is among the service's first calls.
@@ -100,7 +99,7 @@ func (s *service) failing(failures int32) message.NoPublishHandlerFunc {
 func (s *service) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) {
 	t.Helper()
 
-	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, h, append(opts, quickly)...)
+	_, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, h, append(opts, quickly)...)
 	require.OK(t, err)
 	running.Run(t, s.router)
 }
@@ -124,13 +123,13 @@ func (s *service) deliver(t *testing.T, ids ...string) {
 // awaitOnce waits until no message is stored, and requires each effect once.
 func (s *service) awaitOnce(t *testing.T, effects ...string) {
 	t.Helper()
-	s.db.AwaitOnce(t, effects...)
+	s.AwaitOnce(t, effects...)
 }
 
 func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
 	t.Helper()
 
-	letter := testdb.AwaitDead(t, s.ib, 1)[0]
+	letter := testdb.AwaitDead(t, s.Inbox, 1)[0]
 	require.ErrorNames(t, errors.New(letter.LastError), lastError)
 
 	return letter
@@ -139,15 +138,15 @@ func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
 func (s *service) count(t *testing.T, table string) int {
 	t.Helper()
 
-	return s.db.Count(t, table)
+	return s.Count(t, table)
 }
 
 func (s *service) requireQuiet(t *testing.T) {
 	t.Helper()
-	s.log.RequireWarnings(t)
+	s.Log.RequireWarnings(t)
 }
 
 func (s *service) requireOneWarning(t *testing.T, words ...string) {
 	t.Helper()
-	s.log.RequireOneWarning(t, words...)
+	s.Log.RequireOneWarning(t, words...)
 }

@@ -49,18 +49,18 @@ func TestRetry_inside_the_middleware(t *testing.T) {
 			inbox.AfterCommit(msg.Context(), func(context.Context) { committed.Add(1) })
 
 			return s.failing(2)(msg)
-		}, s.ib.Middleware, retry)
+		}, s.Inbox.Middleware, retry)
 		s.deliver(t, "e1", "e1", "e2")
-		s.db.RequireOnce(t, "e1", "e2")
+		s.RequireOnce(t, "e1", "e2")
 		require.Equal(t, "AfterCommit calls", committed.Load(), 2)
 		s.requireOneWarning(t, "add Retry before ib.Middleware")
 	})
 
 	testdb.ForEachDialect(t, "undoes only its own part of a nested chain", func(t *testing.T, db *testdb.DB) {
 		s := newServiceOn(t, db)
-		s.startManually(t, s.failing(4), s.ib.Middleware, retry, s.audit, s.ib.Middleware, retry, middleware.Recoverer)
+		s.startManually(t, s.failing(4), s.Inbox.Middleware, retry, s.audit, s.Inbox.Middleware, retry, middleware.Recoverer)
 		s.deliver(t, "e1")
-		s.db.RequireOnce(t, "audit", "e1")
+		s.RequireOnce(t, "audit", "e1")
 	})
 
 	testdb.ForEachDialect(t, "continues after an SQL error", func(t *testing.T, db *testdb.DB) {
@@ -68,13 +68,13 @@ func TestRetry_inside_the_middleware(t *testing.T) {
 		s.startManually(t, func(msg *message.Message) error {
 			err := s.failing(0)(msg)
 			if s.calls.Load() == 1 {
-				_, err = s.ib.DB().ExecContext(msg.Context(), s.insert(), nil)
+				_, err = s.Inbox.DB().ExecContext(msg.Context(), s.insert(), nil)
 			}
 
 			return err
-		}, s.ib.Middleware, retry)
+		}, s.Inbox.Middleware, retry)
 		s.deliver(t, "e1")
-		s.db.RequireOnce(t, "e1")
+		s.RequireOnce(t, "e1")
 		require.Equal(t, "calls", s.calls.Load(), 2)
 	})
 
@@ -92,8 +92,8 @@ func TestRetry_inside_the_middleware(t *testing.T) {
 			}
 
 			return err
-		}, s.ib.Middleware, retry)
-		s.db.RequireOnce(t, s.deliverTogether(t)...)
+		}, s.Inbox.Middleware, retry)
+		s.RequireOnce(t, s.deliverTogether(t)...)
 	})
 }
 
@@ -112,15 +112,15 @@ func TestPoisonQueue_inside_the_middleware(t *testing.T) {
 	testdb.ForEachDialect(t, "rolls back each time, and the requeued event is handled", func(t *testing.T, db *testdb.DB) {
 		s := newServiceOn(t, db)
 		poison, poisoned := newPoisonQueue(t)
-		s.startManually(t, s.failing(2), s.ib.Middleware, middleware.Timeout(time.Hour), poison)
+		s.startManually(t, s.failing(2), s.Inbox.Middleware, middleware.Timeout(time.Hour), poison)
 		s.deliver(t, "e1")
 
 		for i := range 2 {
-			s.db.RequireOnce(t)
+			s.RequireOnce(t)
 			running.Publish(t, s.pubsub, "orders", poisoned()[i].Copy())
 		}
 
-		s.db.RequireOnce(t, "e1")
+		s.RequireOnce(t, "e1")
 		s.requireOneWarning(t, "add PoisonQueue before ib.Middleware")
 	})
 
@@ -130,9 +130,9 @@ func TestPoisonQueue_inside_the_middleware(t *testing.T) {
 		s := newService(t)
 		poison, err := middleware.PoisonQueue(joiningPublisher{s}, "poison")
 		require.OK(t, err)
-		s.startManually(t, s.failing(1), s.ib.Middleware, retry, poison)
+		s.startManually(t, s.failing(1), s.Inbox.Middleware, retry, poison)
 		s.deliver(t, "e1")
-		s.db.RequireOnce(t, "e1")
+		s.RequireOnce(t, "e1")
 	})
 }
 
@@ -165,7 +165,7 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 			t.Parallel()
 
 			s := newService(t, c.opts...)
-			s.startManually(t, s.failing(0), append(append(c.outside, s.ib.Middleware), c.inside...)...)
+			s.startManually(t, s.failing(0), append(append(c.outside, s.Inbox.Middleware), c.inside...)...)
 			s.deliver(t, "e1", "e2")
 			require.OK(t, s.router.Close())
 			s.requireOneWarning(t, c.fix)
@@ -178,7 +178,7 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 
 			s := newService(t)
 			s.start(t, func(msg *message.Message) error {
-				_, err := s.db.ExecContext(msg.Context(), s.insert(), msg.UUID)
+				_, err := s.ExecContext(msg.Context(), s.insert(), msg.UUID)
 
 				return err
 			})
@@ -191,7 +191,7 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 
 			s := newService(t)
 			s.start(t, func(msg *message.Message) error {
-				_, err := s.db.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
+				_, err := s.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
 
 				return err
 			})
@@ -205,9 +205,9 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 
 		s := newService(t)
 		poison, _ := newPoisonQueue(t)
-		s.startManually(t, s.failing(4), middleware.Recoverer, ignore, poison, retry, s.ib.Middleware, timeout, middleware.CorrelationID)
+		s.startManually(t, s.failing(4), middleware.Recoverer, ignore, poison, retry, s.Inbox.Middleware, timeout, middleware.CorrelationID)
 		s.deliver(t, "e1", "e1", "e1")
-		s.db.RequireOnce(t, "e1")
+		s.RequireOnce(t, "e1")
 		s.requireQuiet(t)
 	})
 }
@@ -218,7 +218,7 @@ func TestDefaultLogger_is_quiet_until_something_is_wrong(t *testing.T) {
 
 	var err error
 
-	s.ib, err = inbox.New(s.db.DB, s.db.Engine.Dialect, inbox.WithTable(s.db.Inbox()))
+	s.Inbox, err = inbox.New(s.DB.DB, s.Engine.Dialect, inbox.WithTable(s.DB.Inbox()))
 	require.OK(t, err)
 
 	var output running.Output

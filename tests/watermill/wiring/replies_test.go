@@ -64,14 +64,14 @@ func (s *service) serveRequests(t *testing.T, setup requestSetup, h func(context
 	backend, err := requestreply.NewPubSubBackend(config, requestreply.BackendPubsubJSONMarshaler[int32]{})
 	require.OK(t, err)
 
-	p, err := cqrsinbox.NewRequestProcessor(s.ib, s.router, s.commandConfig(), replies, quickly)
+	p, err := cqrsinbox.NewRequestProcessor(s.Inbox, s.router, s.commandConfig(), replies, quickly)
 	require.OK(t, err)
 	require.OK(t, p.AddHandlers(requestreply.NewCommandHandlerWithResult("billing", backend, func(ctx context.Context, o *order) (int32, error) {
 		err := h(ctx, o)
 
 		return s.calls.Load(), err
 	})))
-	s.router.AddMiddleware(s.ib.Middleware)
+	s.router.AddMiddleware(s.Inbox.Middleware)
 	running.Run(t, s.router)
 
 	bus, err := cqrs.NewCommandBusWithConfig(s.pubsub, cqrs.CommandBusConfig{
@@ -98,12 +98,12 @@ func TestReplies(t *testing.T) {
 		t.Parallel()
 
 		s := newService(t)
-		s.db.Exec(t, "CREATE TABLE "+s.db.Table("late")+" (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+		s.Exec(t, "CREATE TABLE "+s.Table("late")+" (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
 
 		ask := s.serveRequests(t, requestSetup{publishFailures: 2}, func(ctx context.Context, o *order) error {
 			err := s.charging(1)(ctx, o)
 			if tx, _ := inbox.TxFromContext(ctx); s.calls.Load() == 2 {
-				_, err = tx.ExecContext(ctx, "INSERT INTO "+s.db.Table("late")+" VALUES (1), (1)")
+				_, err = tx.ExecContext(ctx, "INSERT INTO "+s.Table("late")+" VALUES (1), (1)")
 			}
 
 			return err
@@ -114,7 +114,7 @@ func TestReplies(t *testing.T) {
 			require.OK(t, reply.Error)
 			require.Equal(t, "the call that replied", reply.HandlerResult, 3)
 			s.awaitOnce(t, "charge o1")
-			fixture.RequireReplyStays(t, s.db, s.ib)
+			fixture.RequireReplyStays(t, s.DB, s.Inbox)
 		}
 
 		s.requireQuiet(t)
@@ -133,7 +133,7 @@ func TestReplies(t *testing.T) {
 			for range 2 {
 				require.ErrorNames(t, ask().Error, errBusiness.Error())
 				s.awaitOnce(t)
-				fixture.RequireReplyStays(t, s.db, s.ib)
+				fixture.RequireReplyStays(t, s.DB, s.Inbox)
 			}
 		})
 	}
@@ -165,7 +165,7 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 			s, out := newService(t), newPubSub(t)
 			replies, notices := running.Collect(t, out, "replies"), running.Collect(t, out, "notices")
 
-			publisher, err := s.ib.Publisher("events", out)
+			publisher, err := s.Inbox.Publisher("events", out)
 			require.OK(t, err)
 
 			ofRequest := func(ctx context.Context, id string) *message.Message {
@@ -175,7 +175,7 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 				return msg
 			}
 
-			s.router.AddMiddleware(s.ib.Middleware)
+			s.router.AddMiddleware(s.Inbox.Middleware)
 			s.router.AddHandler("billing", "orders", s.pubsub, "replies", publisher, func(msg *message.Message) ([]*message.Message, error) {
 				reply := ofRequest(msg.Context(), "reply")
 				reply.Metadata.Set(requestreply.HasErrorMetadataKey, "0")
@@ -191,7 +191,7 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 
 			for range 2 {
 				running.Publish(t, s.pubsub, "orders", ofRequest(t.Context(), "request"))
-				fixture.RequireReplyStays(t, s.db, s.ib)
+				fixture.RequireReplyStays(t, s.DB, s.Inbox)
 			}
 
 			require.Equal(t, "replies", running.UUIDs(replies()), []string{"reply", "reply"})

@@ -62,7 +62,7 @@ func TestInTx_in_front_of_AddHandler_is_refused(t *testing.T) {
 		s.start(t, s.failing(0), append(opts, inbox.WithMaxAttempts(1))...)
 		s.deliver(t, "e1")
 		s.awaitDeadLetter(t, "InTx was called outside the handler")
-		s.db.RequireOnce(t)
+		s.RequireOnce(t)
 	})
 }
 
@@ -78,7 +78,7 @@ func TestInTx_in_front_of_the_middleware_loses_no_event(t *testing.T) {
 			var fixed atomic.Bool
 
 			s := newService(t)
-			sub, err := s.ib.Subscriber("billing", s.pubsub, append(opts, inbox.WithMaxAttempts(1))...)
+			sub, err := s.Inbox.Subscriber("billing", s.pubsub, append(opts, inbox.WithMaxAttempts(1))...)
 			require.OK(t, err)
 
 			s.router.AddMiddleware(inbox.RecordErrors, before(func(msg *message.Message) error {
@@ -87,18 +87,18 @@ func TestInTx_in_front_of_the_middleware_loses_no_event(t *testing.T) {
 				}
 
 				return s.auditInTx(msg)
-			}), s.ib.Middleware)
+			}), s.Inbox.Middleware)
 			s.router.AddConsumerHandler("billing", "orders", sub, s.failing(0))
 			running.Run(t, s.router)
 
 			s.deliver(t, "e1")
 			s.awaitDeadLetter(t, "before its handler ran")
 			s.deliver(t, "e2")
-			require.Eventually(t, "the second dead letter", func() bool { return len(testdb.Dead(t, s.ib)) == 2 })
+			require.Eventually(t, "the second dead letter", func() bool { return len(testdb.Dead(t, s.Inbox)) == 2 })
 			fixed.Store(true)
 
-			for _, letter := range testdb.Dead(t, s.ib) {
-				_, err := s.ib.Requeue(t.Context(), letter.Key)
+			for _, letter := range testdb.Dead(t, s.Inbox) {
+				_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 				require.OK(t, err)
 			}
 
@@ -111,7 +111,7 @@ func TestInTx_after_a_failed_handler_does_not_complete_the_event(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
-	sub, err := s.ib.Subscriber("billing", s.pubsub, quickly)
+	sub, err := s.Inbox.Subscriber("billing", s.pubsub, quickly)
 	require.OK(t, err)
 
 	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
@@ -123,7 +123,7 @@ func TestInTx_after_a_failed_handler_does_not_complete_the_event(t *testing.T) {
 
 			return outputs, err
 		}
-	}, s.ib.Middleware)
+	}, s.Inbox.Middleware)
 	s.router.AddConsumerHandler("billing", "orders", sub, s.failing(1))
 	running.Run(t, s.router)
 	s.deliver(t, "e1")
@@ -185,7 +185,7 @@ func TestIdentity_changed_in_front_of_AddHandler_gets_a_warning(t *testing.T) {
 				s.deliver(t, "e1", "e2")
 				s.awaitOnce(t, "e1", "e2")
 				s.requireOneWarning(t, "WithEventID", "WithSource")
-				require.Equal(t, "records under the original id", len(testdb.Entries(t, s.ib, inbox.Filter{EventID: "e1"})), 1)
+				require.Equal(t, "records under the original id", len(testdb.Entries(t, s.Inbox, inbox.Filter{EventID: "e1"})), 1)
 			})
 		})
 	}
@@ -199,7 +199,7 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 		t.Helper()
 
 		s, tenant = newService(t), newService(t)
-		s.router.AddMiddleware(inbox.Pick(func(*message.Message) (*inbox.Inbox, error) { return tenant.ib, nil }), before(bindSession))
+		s.router.AddMiddleware(inbox.Pick(func(*message.Message) (*inbox.Inbox, error) { return tenant.Inbox, nil }), before(bindSession))
 
 		return s, tenant
 	}
@@ -214,7 +214,7 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 			s.start(t, func(msg *message.Message) error { return tenant.write(contextOf(msg), msg.UUID) }, inbox.WithMaxAttempts(1))
 			s.deliver(t, "e1")
 			s.awaitDeadLetter(t, "transaction of another inbox")
-			tenant.db.RequireOnce(t)
+			tenant.RequireOnce(t)
 		})
 	}
 
@@ -222,7 +222,7 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 		t.Parallel()
 
 		s, tenant := newServices(t)
-		publisher, err := tenant.ib.Publisher("events", newPubSub(t))
+		publisher, err := tenant.Inbox.Publisher("events", newPubSub(t))
 		require.OK(t, err)
 
 		s.start(t, func(msg *message.Message) error {
@@ -237,14 +237,14 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 
 		s, tenant := newServices(t)
 		s.start(t, func(msg *message.Message) error {
-			return errors.Join(tenant.ib.DB().QueryRowContext(msg.Context(), "SELECT 1").Scan(new(int)), s.failing(1)(msg))
+			return errors.Join(tenant.Inbox.DB().QueryRowContext(msg.Context(), "SELECT 1").Scan(new(int)), s.failing(1)(msg))
 		}, inbox.WithMaxAttempts(1))
 		s.deliver(t, "e1")
 
 		letter := s.awaitDeadLetter(t, errBusiness.Error())
 		s.deliver(t, "e1")
 
-		_, err := s.ib.Requeue(t.Context(), letter.Key)
+		_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 		require.OK(t, err)
 		s.awaitOnce(t, "e1")
 	})
@@ -264,7 +264,7 @@ func TestRequeued_message_goes_before_a_successor_that_was_running(t *testing.T)
 				calls             = make(chan string, 100)
 			)
 
-			sub, err := s.ib.Subscriber("billing", s.pubsub, sameKey, quickly)
+			sub, err := s.Inbox.Subscriber("billing", s.pubsub, sameKey, quickly)
 			require.OK(t, err)
 
 			s.router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
@@ -286,7 +286,7 @@ func TestRequeued_message_goes_before_a_successor_that_was_running(t *testing.T)
 			s.deliver(t, "placed", "paid")
 			require.Await(t, "the successor", started)
 
-			_, err = s.ib.Requeue(t.Context(), s.awaitDeadLetter(t, errBusiness.Error()).Key)
+			_, err = s.Inbox.Requeue(t.Context(), s.awaitDeadLetter(t, errBusiness.Error()).Key)
 			close(requeued)
 			require.OK(t, err)
 			s.awaitOnce(t)
@@ -307,18 +307,18 @@ func TestStopped_handler_frees_its_name_and_its_subscriber(t *testing.T) {
 	sub := &trackedSubscriber{s.pubsub}
 	reference := weak.Make(sub)
 
-	handler, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", sub, s.failing(0), inbox.WithMaxAttempts(3))
+	handler, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", sub, s.failing(0), inbox.WithMaxAttempts(3))
 	require.OK(t, err)
 	running.Run(t, s.router)
 
 	// A refused registration must not keep the name either.
-	_, err = s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(0), inbox.WithMaxAttempts(3))
+	_, err = s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(0), inbox.WithMaxAttempts(3))
 	require.ErrorNames(t, err, "already exists")
 
 	handler.Stop()
 	require.Await(t, "the handler's end", handler.Stopped())
 
-	_, err = s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(0), inbox.WithMaxAttempts(5))
+	_, err = s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(0), inbox.WithMaxAttempts(5))
 	require.OK(t, err)
 	require.OK(t, s.router.RunHandlers(t.Context()))
 	s.deliver(t, "e1")
@@ -338,14 +338,14 @@ func TestHandler_whose_context_has_ended_gets_no_warning(t *testing.T) {
 	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 	ctx, shutDown := context.WithCancel(t.Context())
 
-	_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		shutDown()
 		<-msg.Context().Done()
 
 		return nil, s.write(msg.Context(), msg.UUID)
 	})(message.NewMessageWithContext(ctx, "e1", nil))
 	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, "warnings", s.log.Captured()[watermill.ErrorLogLevel], nil)
+	require.Equal(t, "warnings", s.Log.Captured()[watermill.ErrorLogLevel], nil)
 }
 
 func TestBatch_inside_a_failed_InTx_writes_nothing(t *testing.T) {
@@ -362,7 +362,7 @@ func TestBatch_inside_a_failed_InTx_writes_nothing(t *testing.T) {
 
 	undone := inbox.Batch(func(ctx context.Context, _ *sql.Tx, _ []*message.Message) error { return s.write(ctx, "undone") })
 
-	s.router.AddMiddleware(s.ib.Middleware)
+	s.router.AddMiddleware(s.Inbox.Middleware)
 	s.router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
 		err := inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 			mu.Lock()
@@ -390,5 +390,5 @@ func TestBatch_inside_a_failed_InTx_writes_nothing(t *testing.T) {
 
 		return batched.Load()
 	})
-	s.db.RequireOnce(t, ids...)
+	s.RequireOnce(t, ids...)
 }

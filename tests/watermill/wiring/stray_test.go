@@ -47,7 +47,7 @@ func (s *strayService) copyMessage(h message.HandlerFunc) message.HandlerFunc {
 func (s *strayService) startStoringFirst(t *testing.T, h message.NoPublishHandlerFunc, middlewares ...message.HandlerMiddleware) {
 	t.Helper()
 
-	sub, err := s.ib.Subscriber("billing", s.pubsub, inbox.WithMaxAttempts(2), quickly)
+	sub, err := s.Inbox.Subscriber("billing", s.pubsub, inbox.WithMaxAttempts(2), quickly)
 	require.OK(t, err)
 
 	s.router.AddMiddleware(middlewares...)
@@ -66,11 +66,11 @@ func TestStored_message_without_its_context_is_refused(t *testing.T) {
 		"behind a decorator": func(t *testing.T, s *strayService) {
 			t.Helper()
 			s.addDecorator()
-			s.startStoringFirst(t, s.failing(0), s.ib.Middleware)
+			s.startStoringFirst(t, s.failing(0), s.Inbox.Middleware)
 		},
 		"as a copy, behind RecordErrors": func(t *testing.T, s *strayService) {
 			t.Helper()
-			s.startStoringFirst(t, s.failing(0), inbox.RecordErrors, s.copyMessage, s.ib.Middleware)
+			s.startStoringFirst(t, s.failing(0), inbox.RecordErrors, s.copyMessage, s.Inbox.Middleware)
 		},
 		"in the retry of AddHandler": func(t *testing.T, s *strayService) {
 			t.Helper()
@@ -80,10 +80,10 @@ func TestStored_message_without_its_context_is_refused(t *testing.T) {
 		"in the middleware of another pool": func(t *testing.T, s *strayService) {
 			t.Helper()
 
-			other := newStrayService(t, testdb.Reopen(t, s.db.Engine, s.db.DSN, s.db.Schema))
+			other := newStrayService(t, testdb.Reopen(t, s.Engine, s.DSN, s.Schema))
 
 			s.addDecorator()
-			s.startStoringFirst(t, other.failing(0), other.ib.Middleware)
+			s.startStoringFirst(t, other.failing(0), other.Inbox.Middleware)
 		},
 	} {
 		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
@@ -92,15 +92,15 @@ func TestStored_message_without_its_context_is_refused(t *testing.T) {
 			s.deliver(t, "e1")
 
 			require.Eventually(t, "the last attempt", func() bool {
-				return db.Count(t, "inbox_payloads") == 0 || len(testdb.Dead(t, s.ib)) == 1
+				return db.Count(t, "inbox_payloads") == 0 || len(testdb.Dead(t, s.Inbox)) == 1
 			})
-			require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
+			require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 1)
 
 			letter := s.awaitDeadLetter(t, "replaced the message's context")
-			require.Equal(t, "warnings", len(s.log.Warnings("decorator", "msg.Context()")), 1)
+			require.Equal(t, "warnings", len(s.Log.Warnings("decorator", "msg.Context()")), 1)
 			s.fixed.Store(true)
 
-			_, err := s.ib.Requeue(t.Context(), letter.Key)
+			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 			require.OK(t, err)
 			s.awaitOnce(t, "e1")
 		})
@@ -112,7 +112,7 @@ func TestDuplicate_from_the_broker_does_not_disturb_a_stored_message(t *testing.
 
 	s := newStrayService(t, testdb.OpenWithEffects(t, testdb.Default()))
 	s.startStoringFirst(t, func(msg *message.Message) error {
-		if err := fixture.Handle(s.ib, msg.Copy(), func(context.Context) error { return errBusiness }); err != nil {
+		if err := fixture.Handle(s.Inbox, msg.Copy(), func(context.Context) error { return errBusiness }); err != nil {
 			return err
 		}
 

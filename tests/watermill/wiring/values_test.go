@@ -26,7 +26,7 @@ func TestValues_that_a_handler_sets_reach_the_code_in_front_of_it(t *testing.T) 
 
 	for name, start := range map[string]func(t *testing.T, s *service){
 		"Middleware": func(t *testing.T, s *service) {
-			s.startManually(t, s.setStatus, s.ib.Middleware, middleware.Timeout(time.Hour))
+			s.startManually(t, s.setStatus, s.Inbox.Middleware, middleware.Timeout(time.Hour))
 		},
 		"AddHandler": func(t *testing.T, s *service) { s.start(t, s.setStatus) },
 	} {
