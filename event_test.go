@@ -120,7 +120,7 @@ func TestIdentify(t *testing.T) {
 	}
 }
 
-func TestIdentify_refuses_a_message_without_identity_and_names_what_it_had(t *testing.T) {
+func TestIdentifyRefusesAMessageWithoutIdentityAndNamesWhatItHad(t *testing.T) {
 	t.Parallel()
 
 	msg := message.NewMessage("", []byte("secret"))
@@ -141,7 +141,7 @@ func TestIdentify_refuses_a_message_without_identity_and_names_what_it_had(t *te
 	}
 }
 
-func TestPlaceholders_are_missing_ids(t *testing.T) {
+func TestPlaceholdersAreMissingIds(t *testing.T) {
 	t.Parallel()
 
 	consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
@@ -172,7 +172,7 @@ func TestPlaceholders_are_missing_ids(t *testing.T) {
 }
 
 // The vectors come from an implementation in another language, testdata/key_vectors.py.
-func TestKeyOf_agrees_with_the_published_vectors(t *testing.T) {
+func TestKeyOfAgreesWithThePublishedVectors(t *testing.T) {
 	t.Parallel()
 
 	file, err := os.ReadFile("testdata/key_vectors.json")
@@ -224,7 +224,7 @@ func TestKeyOf_agrees_with_the_published_vectors(t *testing.T) {
 	}
 }
 
-func TestKey_is_text_in_JSON(t *testing.T) {
+func TestKeyIsTextInJSON(t *testing.T) {
 	t.Parallel()
 
 	want := map[inbox.Key]inbox.Key{inbox.KeyOf(inbox.Event{ID: "4711"}): inbox.KeyOf(inbox.Event{ID: "4712"})}
@@ -240,7 +240,7 @@ func TestKey_is_text_in_JSON(t *testing.T) {
 	}
 }
 
-func TestKey_has_the_time_of_its_event(t *testing.T) {
+func TestKeyHasTheTimeOfItsEvent(t *testing.T) {
 	t.Parallel()
 
 	at := time.Date(2026, time.December, 9, 12, 0, 0, int(time.Millisecond), time.UTC)
@@ -254,7 +254,7 @@ func TestKey_has_the_time_of_its_event(t *testing.T) {
 	}
 }
 
-func TestKey_is_printed_as_a_UUID(t *testing.T) {
+func TestKeyIsPrintedAsAUUID(t *testing.T) {
 	t.Parallel()
 
 	want := uuid.New()
@@ -263,7 +263,7 @@ func TestKey_is_printed_as_a_UUID(t *testing.T) {
 	}
 }
 
-func TestKeyOf_orders_keys_by_time_and_keeps_untimed_ones_apart(t *testing.T) {
+func TestKeyOfOrdersKeysByTimeAndKeepsUntimedOnesApart(t *testing.T) {
 	t.Parallel()
 
 	ev := inbox.Event{Consumer: "c", ID: "x"}
@@ -282,7 +282,7 @@ func TestKeyOf_orders_keys_by_time_and_keeps_untimed_ones_apart(t *testing.T) {
 	}
 }
 
-func TestKeyOf_reads_the_time_of_ULIDs_made_by_Watermill(t *testing.T) {
+func TestKeyOfReadsTheTimeOfULIDsMadeByWatermill(t *testing.T) {
 	t.Parallel()
 
 	start := time.Now().Truncate(time.Millisecond)

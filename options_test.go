@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-func TestNew_refuses_bad_options_and_names_them(t *testing.T) {
+func TestNewRefusesBadOptionsAndNamesThem(t *testing.T) {
 	t.Parallel()
 
 	ok := func(*message.Message) string { return "" }
@@ -61,7 +61,7 @@ func TestNew_refuses_bad_options_and_names_them(t *testing.T) {
 	}
 }
 
-func TestNew_refuses_a_nil_db_and_an_unknown_dialect(t *testing.T) {
+func TestNewRefusesANilDbAndAnUnknownDialect(t *testing.T) {
 	t.Parallel()
 
 	if _, err := inbox.New(nil, inbox.Postgres); err == nil || !strings.Contains(err.Error(), "db is nil") {

@@ -52,7 +52,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-func TestKnown_ignores_ambiguous_ids(t *testing.T) {
+func TestKnownIgnoresAmbiguousIds(t *testing.T) {
 	t.Parallel()
 
 	for _, msg := range []*message.Message{

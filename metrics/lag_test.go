@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 )
 
-func TestLag_excludes_a_delay_that_the_publisher_asked_for(t *testing.T) {
+func TestLagExcludesADelayThatThePublisherAskedFor(t *testing.T) {
 	t.Parallel()
 
 	s, broker := newService(t), gochannel.NewGoChannel(gochannel.Config{}, nil)

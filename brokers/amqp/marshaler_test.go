@@ -31,7 +31,7 @@ func requireMetadata(t *testing.T, msg *message.Message, want message.Metadata) 
 }
 
 // Report: watermill 184, 192, 265.
-func TestUnmarshal_finds_the_UUID(t *testing.T) {
+func TestUnmarshalFindsTheUUID(t *testing.T) {
 	t.Parallel()
 
 	const header = wmamqp.DefaultMessageUUIDHeaderKey
@@ -86,7 +86,7 @@ func TestUnmarshal_finds_the_UUID(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_puts_properties_of_a_foreign_message_into_metadata(t *testing.T) {
+func TestUnmarshalPutsPropertiesOfAForeignMessageIntoMetadata(t *testing.T) {
 	t.Parallel()
 
 	at := time.Date(2024, 2, 29, 13, 0, 1, 0, time.FixedZone("", 3600))
@@ -136,7 +136,7 @@ func TestUnmarshal_puts_properties_of_a_foreign_message_into_metadata(t *testing
 }
 
 // Somebody else could have the events of a user skipped, if the source of events is their user.
-func TestUnmarshal_believes_nobody_but_RabbitMQ_who_the_user_is(t *testing.T) {
+func TestUnmarshalBelievesNobodyButRabbitMQWhoTheUserIs(t *testing.T) {
 	t.Parallel()
 
 	for _, uuid := range []string{"", "u-1"} {
@@ -152,7 +152,7 @@ func TestUnmarshal_believes_nobody_but_RabbitMQ_who_the_user_is(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_renames_CC_unless_it_is_text(t *testing.T) {
+func TestUnmarshalRenamesCCUnlessItIsText(t *testing.T) {
 	t.Parallel()
 
 	msg := unmarshal(t, Marshaler{}, amqp.Delivery{Headers: amqp.Table{"CC": []any{"a", "b"}}})
@@ -162,7 +162,7 @@ func TestUnmarshal_renames_CC_unless_it_is_text(t *testing.T) {
 	requireMetadata(t, msg, message.Metadata{"CC": "a"})
 }
 
-func TestUnmarshal_takes_no_message_from_a_closed_channel(t *testing.T) {
+func TestUnmarshalTakesNoMessageFromAClosedChannel(t *testing.T) {
 	t.Parallel()
 
 	closed := make(chan amqp.Delivery)
@@ -174,7 +174,7 @@ func TestUnmarshal_takes_no_message_from_a_closed_channel(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_leaves_the_delivery_and_the_metadata_usable(t *testing.T) {
+func TestUnmarshalLeavesTheDeliveryAndTheMetadataUsable(t *testing.T) {
 	t.Parallel()
 
 	msg := unmarshal(t, Marshaler{}, amqp.Delivery{DeliveryTag: 1})
@@ -195,7 +195,7 @@ func TestUnmarshal_leaves_the_delivery_and_the_metadata_usable(t *testing.T) {
 	}
 }
 
-func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
+func FuzzWatermillsOwnMessagesPassUnchanged(f *testing.F) {
 	f.Add("", "", "", []byte(nil))
 	f.Add("0193a1c0-0000-7000-8000-000000000001", "key", "value", []byte("payload"))
 	f.Add("id", MetadataExchange, "\x00\xff\r\n", []byte{0})

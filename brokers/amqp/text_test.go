@@ -23,7 +23,7 @@ var xDeath = []any{amqp.Table{
 }}
 
 // The types are all that amqp091-go reads. Report: watermill-amqp 23.
-func TestUnmarshal_makes_text_of_a_header_of_any_type(t *testing.T) {
+func TestUnmarshalMakesTextOfAHeaderOfAnyType(t *testing.T) {
 	t.Parallel()
 
 	for name, c := range map[string]struct {
@@ -86,7 +86,7 @@ func TestUnmarshal_makes_text_of_a_header_of_any_type(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_survives_a_table_as_deep_as_a_frame_can_hold(t *testing.T) {
+func TestUnmarshalSurvivesATableAsDeepAsAFrameCanHold(t *testing.T) {
 	t.Parallel()
 
 	var deep any = "bottom"
@@ -100,7 +100,7 @@ func TestUnmarshal_survives_a_table_as_deep_as_a_frame_can_hold(t *testing.T) {
 	}
 }
 
-func FuzzUnmarshal_makes_JSON_of_tables(f *testing.F) {
+func FuzzUnmarshalMakesJSONOfTables(f *testing.F) {
 	f.Add("key", "value", []byte("bytes"), int64(1), 1.5, uint8(2), int32(-3))
 	f.Add("", "\xff\x00", []byte{0xff}, int64(math.MaxInt64), math.NaN(), uint8(255), int32(math.MinInt32))
 	f.Add("<&>", "\u2028", []byte(nil), int64(math.MinInt64), math.Inf(1), uint8(0), int32(0))

@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-func TestEventID_prefers_what_the_producer_sent(t *testing.T) {
+func TestEventIDPrefersWhatTheProducerSent(t *testing.T) {
 	t.Parallel()
 
 	// In the order in which the inbox takes them by default.
@@ -34,7 +34,7 @@ func TestEventID_prefers_what_the_producer_sent(t *testing.T) {
 	}
 }
 
-func TestDebeziumEventID_is_the_header_of_the_outbox_event_router(t *testing.T) {
+func TestDebeziumEventIDIsTheHeaderOfTheOutboxEventRouter(t *testing.T) {
 	t.Parallel()
 
 	for _, test := range []struct {
@@ -51,7 +51,7 @@ func TestDebeziumEventID_is_the_header_of_the_outbox_event_router(t *testing.T) 
 	}
 }
 
-func TestCoordinates_tell_records_apart(t *testing.T) {
+func TestCoordinatesTellRecordsApart(t *testing.T) {
 	t.Parallel()
 
 	seen := make(map[string]bool)
@@ -73,7 +73,7 @@ func TestCoordinates_tell_records_apart(t *testing.T) {
 	}
 }
 
-func TestEventID_of_a_message_that_is_not_from_Kafka_is_empty(t *testing.T) {
+func TestEventIDOfAMessageThatIsNotFromKafkaIsEmpty(t *testing.T) {
 	t.Parallel()
 
 	msg := message.NewMessage("", nil)

@@ -101,7 +101,7 @@ func TestUnmarshal(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_takes_a_tombstone(t *testing.T) {
+func TestUnmarshalTakesATombstone(t *testing.T) {
 	t.Parallel()
 
 	r := record()
@@ -112,7 +112,7 @@ func TestUnmarshal_takes_a_tombstone(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_takes_no_message_from_nil(t *testing.T) {
+func TestUnmarshalTakesNoMessageFromNil(t *testing.T) {
 	t.Parallel()
 
 	msg, err := Unmarshaler{}.Unmarshal(nil)
@@ -121,7 +121,7 @@ func TestUnmarshal_takes_no_message_from_nil(t *testing.T) {
 	}
 }
 
-func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
+func FuzzWatermillsOwnMessagesPassUnchanged(f *testing.F) {
 	f.Add("0193a1c0-0000-7000-8000-000000000001", "key", "value", []byte("payload"))
 	f.Add("\x00", "\xff", "\x00\xff\r\n", []byte{0})
 	f.Add("", "", "", []byte(nil))
@@ -156,7 +156,7 @@ func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
 	})
 }
 
-func FuzzUnmarshal_takes_any_record(f *testing.F) {
+func FuzzUnmarshalTakesAnyRecord(f *testing.F) {
 	f.Add("id", "4711", []byte("payload"), int32(3), int64(42))
 	f.Add(wmkafka.UUIDHeaderKey, "\xff", []byte(nil), int32(-1), int64(-1))
 	f.Add(MetadataCoordinates, "payments/0/1", []byte{0}, int32(0), int64(0))

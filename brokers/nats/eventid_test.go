@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-func TestEventID_prefers_what_the_producer_sent(t *testing.T) {
+func TestEventIDPrefersWhatTheProducerSent(t *testing.T) {
 	t.Parallel()
 
 	// In the order in which the inbox takes them by default.
@@ -33,7 +33,7 @@ func TestEventID_prefers_what_the_producer_sent(t *testing.T) {
 	}
 }
 
-func TestEventIDs_that_believe_one_thing_only(t *testing.T) {
+func TestEventIDsThatBelieveOneThingOnly(t *testing.T) {
 	t.Parallel()
 
 	msg := unmarshal(t, received(replyV1, nats.Header{"event_id": {"e"}, "Ce-Id": {"c"}, nats.MsgIdHdr: {"m-1"}}))
@@ -47,7 +47,7 @@ func TestEventIDs_that_believe_one_thing_only(t *testing.T) {
 	}
 }
 
-func TestEventID_of_a_message_that_is_not_from_NATS_is_empty(t *testing.T) {
+func TestEventIDOfAMessageThatIsNotFromNATSIsEmpty(t *testing.T) {
 	t.Parallel()
 
 	msg := message.NewMessage("", nil)

@@ -145,7 +145,7 @@ func TestUnmarshal(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_takes_no_message_from_nil(t *testing.T) {
+func TestUnmarshalTakesNoMessageFromNil(t *testing.T) {
 	t.Parallel()
 
 	if msg, err := (Unmarshaler{}).Unmarshal(nil); !errors.Is(err, ErrNoMessage) || msg != nil {
@@ -157,7 +157,7 @@ func TestUnmarshal_takes_no_message_from_nil(t *testing.T) {
 	}
 }
 
-func TestUnmarshal_takes_a_message_without_subscription(t *testing.T) {
+func TestUnmarshalTakesAMessageWithoutSubscription(t *testing.T) {
 	t.Parallel()
 
 	if got := unmarshal(t, &nats.Msg{Reply: replyV1}); EventID(got) != "" {
@@ -165,7 +165,7 @@ func TestUnmarshal_takes_a_message_without_subscription(t *testing.T) {
 	}
 }
 
-func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
+func FuzzWatermillsOwnMessagesPassUnchanged(f *testing.F) {
 	f.Add("0193a1c0-0000-7000-8000-000000000001", "key", "value", []byte("payload"))
 	f.Add("\x00", "\xff", "\x00\xff", []byte{0})
 	f.Add("u", "Ce-Id", "", []byte(nil))
@@ -198,7 +198,7 @@ func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
 	})
 }
 
-func FuzzUnmarshal_takes_any_reply(f *testing.F) {
+func FuzzUnmarshalTakesAnyReply(f *testing.F) {
 	f.Add(replyV1, "header", "value")
 	f.Add(replyV2, nats.MsgIdHdr, "m-1")
 	f.Add("$JS.ACK.........", "", "\x00")

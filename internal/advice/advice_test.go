@@ -15,7 +15,7 @@ import (
 )
 
 //nolint:paralleltest // AllocsPerRun counts the allocations of all goroutines
-func TestSuccessful_message_allocates_nothing(t *testing.T) {
+func TestSuccessfulMessageAllocatesNothing(t *testing.T) {
 	var (
 		log        = &Log{Logger: watermill.NopLogger{}}
 		broadcasts = &Broadcasts{Log: log}
@@ -42,7 +42,7 @@ func TestSuccessful_message_allocates_nothing(t *testing.T) {
 	}
 }
 
-func TestWarnEvery_repeats_a_warning_once_per_interval_and_consumer(t *testing.T) {
+func TestWarnEveryRepeatsAWarningOncePerIntervalAndConsumer(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestWarnEvery_repeats_a_warning_once_per_interval_and_consumer(t *testing.T
 	})
 }
 
-func TestLines_have_a_name_and_a_link(t *testing.T) {
+func TestLinesHaveANameAndALink(t *testing.T) {
 	t.Parallel()
 
 	cause := errors.New("cause")
@@ -90,7 +90,7 @@ func TestLines_have_a_name_and_a_link(t *testing.T) {
 	}
 }
 
-func TestSilenced_warning_is_dropped_and_not_checked_again(t *testing.T) {
+func TestSilencedWarningIsDroppedAndNotCheckedAgain(t *testing.T) {
 	t.Parallel()
 
 	logger := watermill.NewCaptureLogger()

@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-func TestOvertaking_needs_a_later_arrival_while_the_failed_event_waits(t *testing.T) {
+func TestOvertakingNeedsALaterArrivalWhileTheFailedEventWaits(t *testing.T) {
 	t.Parallel()
 
 	var (

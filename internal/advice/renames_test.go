@@ -8,7 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-func TestRenames_finds_a_former_name_that_is_still_in_use(t *testing.T) {
+func TestRenamesFindsAFormerNameThatIsStillInUse(t *testing.T) {
 	t.Parallel()
 
 	of := func(consumer, source string) identity.Event {

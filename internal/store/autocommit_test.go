@@ -65,7 +65,7 @@ func autocommitRuns(t *testing.T, d Driver) func(lockWait time.Duration, work fu
 func succeed() error { return nil }
 
 // A slow run without a transaction costs a connection, and a failed run costs an error in the server's log.
-func TestAutocommit_keeps_to_transactions_for_an_hour_after_a_failure(t *testing.T) {
+func TestAutocommitKeepsToTransactionsForAnHourAfterAFailure(t *testing.T) {
 	t.Parallel()
 
 	const lockWait = time.Second
@@ -105,7 +105,7 @@ func TestAutocommit_keeps_to_transactions_for_an_hour_after_a_failure(t *testing
 	}
 }
 
-func TestAutocommit_keeps_to_transactions_with_other_drivers(t *testing.T) {
+func TestAutocommitKeepsToTransactionsWithOtherDrivers(t *testing.T) {
 	t.Parallel()
 
 	run := autocommitRuns(t, Driver{Known: true})

@@ -30,7 +30,7 @@ type unusedConn struct{ driver.Conn }
 
 func (unusedConn) Close() error { return nil }
 
-func TestConnect_tells_a_silent_server_from_a_busy_pool(t *testing.T) {
+func TestConnectTellsASilentServerFromABusyPool(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {

@@ -32,7 +32,7 @@ type (
 func (idleConnector) Connect(context.Context) (driver.Conn, error) { return idleConn{}, nil }
 func (idleConn) Close() error                                      { return nil }
 
-func TestDB_warns_once_of_each_change_in_a_known_driver(t *testing.T) {
+func TestDBWarnsOnceOfEachChangeInAKnownDriver(t *testing.T) {
 	t.Parallel()
 
 	pool := sqlx.NewDb(sql.OpenDB(idleConnector{}), "")

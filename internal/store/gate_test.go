@@ -32,7 +32,7 @@ func fullGate(t *testing.T) (*gate, *sql.DB) {
 
 func notNested() bool { return false }
 
-func TestGate_admits_waiting_handlers_in_order_of_arrival(t *testing.T) {
+func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestGate_admits_waiting_handlers_in_order_of_arrival(t *testing.T) {
 	})
 }
 
-func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
+func TestGateKeepsNoPlaceForANestedOrCancelledHandler(t *testing.T) {
 	t.Parallel()
 
 	g, pool := fullGate(t)
@@ -84,7 +84,7 @@ func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
 	}
 }
 
-func TestGate_ends_the_wait_of_a_handler_with_a_timeout(t *testing.T) {
+func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 	t.Parallel()
 
 	const timeout, patience = 10 * time.Second, time.Minute
@@ -120,7 +120,7 @@ func TestGate_ends_the_wait_of_a_handler_with_a_timeout(t *testing.T) {
 	}
 }
 
-func TestGate_has_room(t *testing.T) {
+func TestGateHasRoom(t *testing.T) {
 	t.Parallel()
 
 	const size = 5
@@ -150,7 +150,7 @@ func TestGate_has_room(t *testing.T) {
 	}
 }
 
-func TestGate_is_forgotten_with_its_pool(t *testing.T) {
+func TestGateIsForgottenWithItsPool(t *testing.T) {
 	t.Parallel()
 
 	pool := sql.OpenDB(noConnector{})

@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-func TestLinksIn_reads_the_stored_names(t *testing.T) {
+func TestLinksInReadsTheStoredNames(t *testing.T) {
 	t.Parallel()
 
 	key := identity.Key{0xab}

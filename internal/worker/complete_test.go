@@ -14,7 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.T) {
+func TestBackoffOfRefusedMessagesGrowsWithTimeUntilASuccess(t *testing.T) {
 	t.Parallel()
 
 	s := &subscription{

@@ -36,7 +36,7 @@ func TestJudgeAttempt(t *testing.T) {
 	}
 }
 
-func TestLastErrorOf_keeps_handlers_errors_out_of_the_crash_record(t *testing.T) {
+func TestLastErrorOfKeepsHandlersErrorsOutOfTheCrashRecord(t *testing.T) {
 	t.Parallel()
 
 	for _, text := range []string{queue.LeaseExpired + queue.LeaseExpired + "at the car rental", errSuspect.Error()} {

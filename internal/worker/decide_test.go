@@ -70,7 +70,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func TestDecide_postpones_by_the_requested_delay_unless_the_handler_timed_out(t *testing.T) {
+func TestDecidePostponesByTheRequestedDelayUnlessTheHandlerTimedOut(t *testing.T) {
 	t.Parallel()
 
 	s := attempt.State{Claim: leased, Err: errHandler, Reported: true, Call: attempt.Call{Verdict: attempt.Verdict{Postpone: true, Delay: time.Minute}}}

@@ -16,7 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_it_and_goes_on(t *testing.T) {
+func TestDispatchOfAMessageThatASlowDatabaseLeasedTooLongAgoReturnsItAndGoesOn(t *testing.T) {
 	t.Parallel()
 
 	const lease = time.Minute
@@ -40,7 +40,7 @@ func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_
 	}
 }
 
-func TestSlowHandler_is_logged_after_ten_leases(t *testing.T) {
+func TestSlowHandlerIsLoggedAfterTenLeases(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {

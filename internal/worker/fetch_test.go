@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-func TestCursor_fetches_from_further_back_and_from_the_beginning_now_and_then_and_less_often_while_that_is_slow(t *testing.T) {
+func TestCursorFetchesFromFurtherBackAndFromTheBeginningNowAndThenAndLessOftenWhileThatIsSlow(t *testing.T) {
 	t.Parallel()
 
 	const (

@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-func TestSettings_with_any_two_ordering_keys_are_the_same(t *testing.T) {
+func TestSettingsWithAnyTwoOrderingKeysAreTheSame(t *testing.T) {
 	t.Parallel()
 
 	first := Settings{OrderingKey: func(msg *message.Message) string { return msg.UUID }}
@@ -17,7 +17,7 @@ func TestSettings_with_any_two_ordering_keys_are_the_same(t *testing.T) {
 	}
 }
 
-func TestSettings_differ_by_each_field(t *testing.T) {
+func TestSettingsDifferByEachField(t *testing.T) {
 	t.Parallel()
 
 	for i := range reflect.TypeFor[Settings]().NumField() {

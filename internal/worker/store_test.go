@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-func TestLag_leaves_out_a_delay(t *testing.T) {
+func TestLagLeavesOutADelay(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestLag_leaves_out_a_delay(t *testing.T) {
 	})
 }
 
-func TestCopyOf_lets_a_handler_change_its_message_in_place(t *testing.T) {
+func TestCopyOfLetsAHandlerChangeItsMessageInPlace(t *testing.T) {
 	t.Parallel()
 
 	arrived := message.NewMessage("1", []byte("order"))

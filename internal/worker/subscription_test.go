@@ -23,7 +23,7 @@ func (n noticed) AfterFunc(func()) (stop func() bool) {
 	}
 }
 
-func TestASubscription_that_has_ended_leaves_nothing_in_its_subscriber(t *testing.T) {
+func TestASubscriptionThatHasEndedLeavesNothingInItsSubscriber(t *testing.T) {
 	t.Parallel()
 
 	open, cancel := context.WithCancel(t.Context())

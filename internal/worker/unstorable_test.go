@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 )
 
-func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
+func TestNoteUnstorableBacksOffForEachEvent(t *testing.T) {
 	t.Parallel()
 
 	s := &subscription{settings: Settings{InitialBackoff: time.Second, MaxBackoff: time.Hour}, receiver: receiver{routed: context.Background()}}
@@ -36,7 +36,7 @@ func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
 }
 
 // A message that is too large comes back until an operator acts, and each copy would need its memory again.
-func TestNoteUnstorable_does_not_copy_the_payload(t *testing.T) {
+func TestNoteUnstorableDoesNotCopyThePayload(t *testing.T) {
 	t.Parallel()
 
 	var identified *message.Message

@@ -18,7 +18,7 @@ func init() {
 	brokerdata.Register[time.Time]("time", key("time"))
 }
 
-func TestRestore_returns_the_registered_values(t *testing.T) {
+func TestRestoreReturnsTheRegisteredValues(t *testing.T) {
 	t.Parallel()
 
 	for _, c := range []struct {
@@ -43,7 +43,7 @@ func TestRestore_returns_the_registered_values(t *testing.T) {
 	}
 }
 
-func TestRestore_skips_damaged_and_unknown_values(t *testing.T) {
+func TestRestoreSkipsDamagedAndUnknownValues(t *testing.T) {
 	t.Parallel()
 
 	restored := brokerdata.Restore(t.Context(), []byte(`{"key":1,"newer":true,"offset":7}`))

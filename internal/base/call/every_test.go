@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestEvery_ends_when_it_is_stopped_or_the_function_declines(t *testing.T) {
+func TestEveryEndsWhenItIsStoppedOrTheFunctionDeclines(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {

@@ -2,7 +2,7 @@ package call
 
 import "testing"
 
-func TestIdentifiesGoroutines_with_this_runtime(t *testing.T) {
+func TestIdentifiesGoroutinesWithThisRuntime(t *testing.T) {
 	t.Parallel()
 
 	if !IdentifiesGoroutines() {
@@ -10,7 +10,7 @@ func TestIdentifiesGoroutines_with_this_runtime(t *testing.T) {
 	}
 }
 
-func TestGoroutine_with_an_unknown_runtime_never_repeats_an_id(t *testing.T) {
+func TestGoroutineWithAnUnknownRuntimeNeverRepeatsAnId(t *testing.T) {
 	t.Parallel()
 
 	if first, second := goroutineOrUnique(false), goroutineOrUnique(false); first == second {

@@ -8,7 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
-func TestSet_changes_the_durations_of_one_pool_until_reset(t *testing.T) {
+func TestSetChangesTheDurationsOfOnePoolUntilReset(t *testing.T) {
 	t.Parallel()
 
 	pool, other := new(sql.DB), new(sql.DB)
@@ -34,7 +34,7 @@ func TestSet_changes_the_durations_of_one_pool_until_reset(t *testing.T) {
 }
 
 // Other tests shorten these durations, and so would not notice a changed default.
-func TestDefault_has_the_documented_durations(t *testing.T) {
+func TestDefaultHasTheDocumentedDurations(t *testing.T) {
 	t.Parallel()
 
 	d := timing.Default()

@@ -10,7 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 )
 
-func TestBrokerData_lies_between_the_message_and_its_history(t *testing.T) {
+func TestBrokerDataLiesBetweenTheMessageAndItsHistory(t *testing.T) {
 	t.Parallel()
 
 	plain := wire.Stored{Topic: "orders", Message: message.NewMessage("e1", []byte("order"))}

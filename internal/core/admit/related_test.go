@@ -25,7 +25,7 @@ func (repeating) Run(c *process.Call) (result attempt.Result) {
 	return result
 }
 
-func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
+func TestWatchdogCountsNeitherWaitingNorRepeatedRuns(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {

@@ -87,7 +87,7 @@ func TestFrom(t *testing.T) {
 
 type valueKey string
 
-func TestKeepValues_takes_no_cancellation_from_the_handler(t *testing.T) {
+func TestKeepValuesTakesNoCancellationFromTheHandler(t *testing.T) {
 	t.Parallel()
 
 	for name, baseOf := range map[string]func(front context.Context) context.Context{

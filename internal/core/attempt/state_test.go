@@ -73,7 +73,7 @@ func TestLegalChanges(t *testing.T) {
 	}
 }
 
-func TestRefusedChanges_leave_the_state_alone(t *testing.T) {
+func TestRefusedChangesLeaveTheStateAlone(t *testing.T) {
 	t.Parallel()
 
 	for name, c := range map[string]struct {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestIdentify_depends_on_folders_and_exported_names(t *testing.T) {
+func TestIdentifyDependsOnFoldersAndExportedNames(t *testing.T) {
 	t.Parallel()
 
 	const (

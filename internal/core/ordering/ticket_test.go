@@ -68,7 +68,7 @@ func requireTurns(t *testing.T, deliveries []*delivery, want ...turn) {
 	}
 }
 
-func TestTicket_a_success_gives_the_turn_only_to_the_next_message(t *testing.T) {
+func TestTicketASuccessGivesTheTurnOnlyToTheNextMessage(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(3)
@@ -81,7 +81,7 @@ func TestTicket_a_success_gives_the_turn_only_to_the_next_message(t *testing.T) 
 	requireTurns(t, line, ready, ready, ready)
 }
 
-func TestTicket_a_failure_passes_through_a_message_without_an_error(t *testing.T) {
+func TestTicketAFailurePassesThroughAMessageWithoutAnError(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(3)
@@ -92,7 +92,7 @@ func TestTicket_a_failure_passes_through_a_message_without_an_error(t *testing.T
 	requireTurns(t, line, ready, failed, failed)
 }
 
-func TestTicket_a_failure_does_not_affect_earlier_messages(t *testing.T) {
+func TestTicketAFailureDoesNotAffectEarlierMessages(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(3)
@@ -103,7 +103,7 @@ func TestTicket_a_failure_does_not_affect_earlier_messages(t *testing.T) {
 	requireTurns(t, line, ready, ready, failed)
 }
 
-func TestTicket_only_the_first_outcome_counts(t *testing.T) {
+func TestTicketOnlyTheFirstOutcomeCounts(t *testing.T) {
 	t.Parallel()
 
 	retried := dispatch(2)
@@ -117,7 +117,7 @@ func TestTicket_only_the_first_outcome_counts(t *testing.T) {
 	requireTurns(t, committed, ready, ready)
 }
 
-func TestTicket_AwaitTurn_handles_in_order_and_nacks_everything_after_a_failure(t *testing.T) {
+func TestTicketAwaitTurnHandlesInOrderAndNacksEverythingAfterAFailure(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestTicket_AwaitTurn_handles_in_order_and_nacks_everything_after_a_failure(
 	})
 }
 
-func TestTicket_NackAfterPredecessor_fails_the_next_message_at_once(t *testing.T) {
+func TestTicketNackAfterPredecessorFailsTheNextMessageAtOnce(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(3)
@@ -168,7 +168,7 @@ func TestTicket_NackAfterPredecessor_fails_the_next_message_at_once(t *testing.T
 	requireTurns(t, line, ready, waiting, failed)
 }
 
-func TestTicket_KeepNext_disables_DispatchNext_for_its_own_message(t *testing.T) {
+func TestTicketKeepNextDisablesDispatchNextForItsOwnMessage(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(2)
@@ -183,7 +183,7 @@ func TestTicket_KeepNext_disables_DispatchNext_for_its_own_message(t *testing.T)
 	}
 }
 
-func TestTicket_Next_keeps_the_key_and_follows_the_outcome(t *testing.T) {
+func TestTicketNextKeepsTheKeyAndFollowsTheOutcome(t *testing.T) {
 	t.Parallel()
 
 	line := dispatch(2)
@@ -197,7 +197,7 @@ func TestTicket_Next_keeps_the_key_and_follows_the_outcome(t *testing.T) {
 	}
 }
 
-func TestTicket_a_derived_message_has_the_ticket_but_does_not_own_it(t *testing.T) {
+func TestTicketADerivedMessageHasTheTicketButDoesNotOwnIt(t *testing.T) {
 	t.Parallel()
 
 	d := dispatch(1)[0]
@@ -213,7 +213,7 @@ func TestTicket_a_derived_message_has_the_ticket_but_does_not_own_it(t *testing.
 	}
 }
 
-func TestUnordered_messages_do_not_affect_each_other(t *testing.T) {
+func TestUnorderedMessagesDoNotAffectEachOther(t *testing.T) {
 	t.Parallel()
 
 	ticket := ordering.FromContext(t.Context())

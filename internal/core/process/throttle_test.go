@@ -76,7 +76,7 @@ func (l load) run(ctx context.Context, th *throttle) (calls int64, took time.Dur
 
 func whenOverlapping(_ int64, overlaps bool) bool { return overlaps }
 
-func TestThrottle_ends_a_storm(t *testing.T) {
+func TestThrottleEndsAStorm(t *testing.T) {
 	t.Parallel()
 
 	for _, duration := range []time.Duration{time.Millisecond, 50 * time.Millisecond, 500 * time.Millisecond} {
@@ -89,7 +89,7 @@ func TestThrottle_ends_a_storm(t *testing.T) {
 	}
 }
 
-func TestThrottle_ignores_rare_conflicts(t *testing.T) {
+func TestThrottleIgnoresRareConflicts(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestThrottle_ignores_rare_conflicts(t *testing.T) {
 	})
 }
 
-func TestThrottle_delays_slow_handlers_only_briefly_after_one_burst(t *testing.T) {
+func TestThrottleDelaysSlowHandlersOnlyBrieflyAfterOneBurst(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestThrottle_delays_slow_handlers_only_briefly_after_one_burst(t *testing.T
 	})
 }
 
-func TestThrottle_opens_when_conflicts_end(t *testing.T) {
+func TestThrottleOpensWhenConflictsEnd(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestThrottle_opens_when_conflicts_end(t *testing.T) {
 	})
 }
 
-func TestThrottle_bounds_the_wait(t *testing.T) {
+func TestThrottleBoundsTheWait(t *testing.T) {
 	t.Parallel()
 
 	for name, test := range map[string]struct {
@@ -169,7 +169,7 @@ func TestThrottle_bounds_the_wait(t *testing.T) {
 	}
 }
 
-func TestThrottle_bounds_the_wait_in_a_long_queue(t *testing.T) {
+func TestThrottleBoundsTheWaitInALongQueue(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestThrottle_bounds_the_wait_in_a_long_queue(t *testing.T) {
 	})
 }
 
-func TestThrottle_waits_for_a_hanging_handler_once(t *testing.T) {
+func TestThrottleWaitsForAHangingHandlerOnce(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestThrottle_waits_for_a_hanging_handler_once(t *testing.T) {
 	})
 }
 
-func TestThrottle_revokes_only_earlier_permits(t *testing.T) {
+func TestThrottleRevokesOnlyEarlierPermits(t *testing.T) {
 	t.Parallel()
 
 	th := new(throttle)
@@ -211,7 +211,7 @@ func TestThrottle_revokes_only_earlier_permits(t *testing.T) {
 	}
 }
 
-func TestThrottle_counts_batched_events(t *testing.T) {
+func TestThrottleCountsBatchedEvents(t *testing.T) {
 	t.Parallel()
 
 	th := new(throttle)

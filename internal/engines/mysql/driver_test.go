@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCheckDriver_needs_the_status_flags(t *testing.T) {
+func TestCheckDriverNeedsTheStatusFlags(t *testing.T) {
 	t.Parallel()
 
 	for conn, wantWeakness := range map[any]bool{
@@ -27,7 +27,7 @@ type (
 func (numberedError) Error() string { return "numbered" }
 func (renamedError) Error() string  { return "renamed" }
 
-func TestNumber_reads_only_the_known_field(t *testing.T) {
+func TestNumberReadsOnlyTheKnownField(t *testing.T) {
 	t.Parallel()
 
 	if n := errorNumber(fmt.Errorf("claiming: %w", &numberedError{duplicate})); n != duplicate {

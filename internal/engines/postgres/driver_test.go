@@ -32,7 +32,7 @@ func (*batch) Queue(string, ...any) {}
 
 func (*changedBatch) Queue(string, []any) {}
 
-func TestHasBatchAPI_checks_the_signatures(t *testing.T) {
+func TestHasBatchAPIChecksTheSignatures(t *testing.T) {
 	t.Parallel()
 
 	for conn, want := range map[any]bool{

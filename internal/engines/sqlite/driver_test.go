@@ -10,7 +10,7 @@ type (
 func (withHook) RegisterCommitHook(func() int32)     {}
 func (withOtherHook) RegisterCommitHook(func() bool) {}
 
-func TestCheckDriver_needs_a_commit_hook_of_the_known_form(t *testing.T) {
+func TestCheckDriverNeedsACommitHookOfTheKnownForm(t *testing.T) {
 	t.Parallel()
 
 	for conn, wantWeakness := range map[any]bool{withHook{}: false, withOtherHook{}: true, struct{}{}: true} {

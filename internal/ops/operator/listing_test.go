@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-func TestFilter_matches(t *testing.T) {
+func TestFilterMatches(t *testing.T) {
 	t.Parallel()
 
 	now := time.Now()
@@ -35,7 +35,7 @@ func TestFilter_matches(t *testing.T) {
 	}
 }
 
-func TestParseCursor_accepts_only_formatted_positions(t *testing.T) {
+func TestParseCursorAcceptsOnlyFormattedPositions(t *testing.T) {
 	t.Parallel()
 
 	want := store.Position{At: 1_700_000_000_000_000, Seq: 42}

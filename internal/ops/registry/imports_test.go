@@ -40,7 +40,7 @@ func checkAgainst(rec record) *ImportCheck {
 	return &ImportCheck{stored: map[string]record{"billing": rec}, imported: make(map[string]*importedIDs), found: make(map[subject]bool)}
 }
 
-func TestImportCheck_with_the_record_of_an_earlier_version(t *testing.T) {
+func TestImportCheckWithTheRecordOfAnEarlierVersion(t *testing.T) {
 	t.Parallel()
 
 	byTopic, byMessage := record{Topic: "orders", TopicIsSource: true}, record{Topic: "orders"}
@@ -65,7 +65,7 @@ func TestImportCheck_with_the_record_of_an_earlier_version(t *testing.T) {
 	}
 }
 
-func TestImportCheck_names_the_consumer_that_was_meant(t *testing.T) {
+func TestImportCheckNamesTheConsumerThatWasMeant(t *testing.T) {
 	t.Parallel()
 
 	check := checkAgainst(record{})
@@ -76,7 +76,7 @@ func TestImportCheck_names_the_consumer_that_was_meant(t *testing.T) {
 	}
 }
 
-func TestImportCheck_limits_its_findings_but_keeps_a_mismatch(t *testing.T) {
+func TestImportCheckLimitsItsFindingsButKeepsAMismatch(t *testing.T) {
 	t.Parallel()
 
 	check := checkAgainst(record{Sample: &sample{Source: "/shop", Notation: freeText}})

@@ -40,7 +40,7 @@ func withGaps(gaps ...AccessGap) *fakeAccess {
 	return &fakeAccess{fakeEngine: currentDatabase(8, -9), gaps: gaps}
 }
 
-func TestMigrate_enables_row_security(t *testing.T) {
+func TestMigrateEnablesRowSecurity(t *testing.T) {
 	t.Parallel()
 
 	protectAll := slices.Concat(allStatements, []string{"protect"})
@@ -69,7 +69,7 @@ func TestMigrate_enables_row_security(t *testing.T) {
 	}
 }
 
-func TestMigrate_refuses_only_gaps_that_hide_rows(t *testing.T) {
+func TestMigrateRefusesOnlyGapsThatHideRows(t *testing.T) {
 	t.Parallel()
 
 	_, err := newSchema(t, withGaps(missingGrant)).Migrate(t.Context(), Layout{})
@@ -81,7 +81,7 @@ func TestMigrate_refuses_only_gaps_that_hide_rows(t *testing.T) {
 	}
 }
 
-func TestReady_names_all_gaps_and_their_fixes(t *testing.T) {
+func TestReadyNamesAllGapsAndTheirFixes(t *testing.T) {
 	t.Parallel()
 
 	const want = "no DELETE; no policy; run as their owner: GRANT DELETE; CREATE POLICY"
@@ -92,7 +92,7 @@ func TestReady_names_all_gaps_and_their_fixes(t *testing.T) {
 	}
 }
 
-func TestCheckPolicies_refuses_only_gaps_that_affect_the_action(t *testing.T) {
+func TestCheckPoliciesRefusesOnlyGapsThatAffectTheAction(t *testing.T) {
 	t.Parallel()
 
 	unreadable := missingPolicy

@@ -57,7 +57,7 @@ func legacyEvent(id string, day int) (store.Event, store.KeyChange) {
 
 var conversion = []string{`rename "inbox"`, "v1", "v7", "v8", "v9", "drop lane"}
 
-func TestMigrate_converts_only_legacy_tables(t *testing.T) {
+func TestMigrateConvertsOnlyLegacyTables(t *testing.T) {
 	t.Parallel()
 
 	for e, want := range map[*fakeEngine][]string{legacyDatabase(6): conversion, currentDatabase(7): {"v8", "v9"}} {
@@ -67,7 +67,7 @@ func TestMigrate_converts_only_legacy_tables(t *testing.T) {
 	}
 }
 
-func TestMigrate_changes_all_legacy_keys_and_then_fences_legacy_processes(t *testing.T) {
+func TestMigrateChangesAllLegacyKeysAndThenFencesLegacyProcesses(t *testing.T) {
 	t.Parallel()
 
 	first, firstChange := legacyEvent("a", 1)
@@ -80,7 +80,7 @@ func TestMigrate_changes_all_legacy_keys_and_then_fences_legacy_processes(t *tes
 	c.requireCommitted(t, slices.Concat(conversion, []string{"fence"})...)
 }
 
-func TestKeyChanges_skips_truncated_ids_and_keys_that_are_taken(t *testing.T) {
+func TestKeyChangesSkipsTruncatedIdsAndKeysThatAreTaken(t *testing.T) {
 	t.Parallel()
 
 	event, change := legacyEvent("a", 1)
@@ -91,7 +91,7 @@ func TestKeyChanges_skips_truncated_ids_and_keys_that_are_taken(t *testing.T) {
 	requireEqual(t, keyChanges([]store.Event{event, sameEvent, truncated}), []store.KeyChange{change})
 }
 
-func TestPending_says_that_a_conversion_is_more_than_its_script(t *testing.T) {
+func TestPendingSaysThatAConversionIsMoreThanItsScript(t *testing.T) {
 	t.Parallel()
 
 	_, _, script, err := newSchema(t, &fakeConverter{fakeEngine: legacyDatabase(6)}).Pending(t.Context(), Layout{})

@@ -8,7 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-func TestMigrate_applies_the_missing_migrations(t *testing.T) {
+func TestMigrateAppliesTheMissingMigrations(t *testing.T) {
 	t.Parallel()
 
 	unextended := func(versions ...int) *fakeEngine {
@@ -53,7 +53,7 @@ func TestMigrate_applies_the_missing_migrations(t *testing.T) {
 	}
 }
 
-func TestUnknownTables_are_explained_and_left_alone(t *testing.T) {
+func TestUnknownTablesAreExplainedAndLeftAlone(t *testing.T) {
 	t.Parallel()
 
 	for name, tc := range map[string]struct {
@@ -87,7 +87,7 @@ func TestUnknownTables_are_explained_and_left_alone(t *testing.T) {
 	}
 }
 
-func TestMigrate_stops_at_a_failed_statement_and_names_it(t *testing.T) {
+func TestMigrateStopsAtAFailedStatementAndNamesIt(t *testing.T) {
 	t.Parallel()
 
 	e := emptyDatabase()
@@ -98,7 +98,7 @@ func TestMigrate_stops_at_a_failed_statement_and_names_it(t *testing.T) {
 	requireEqual(t, e.calls, []string{"lock", "v1", "v7", "rollback"})
 }
 
-func TestMigrate_rolls_back_if_the_result_is_unusable(t *testing.T) {
+func TestMigrateRollsBackIfTheResultIsUnusable(t *testing.T) {
 	t.Parallel()
 
 	e := currentDatabase(7)
@@ -109,7 +109,7 @@ func TestMigrate_rolls_back_if_the_result_is_unusable(t *testing.T) {
 	requireEqual(t, e.calls, []string{"lock", "v8", "v9", "rollback"})
 }
 
-func TestMigrate_partitions_only_a_new_ledger(t *testing.T) {
+func TestMigratePartitionsOnlyANewLedger(t *testing.T) {
 	t.Parallel()
 
 	for e, want := range map[*fakeEngine]time.Duration{emptyDatabase(): time.Hour, currentDatabase(7): 0} {
@@ -122,7 +122,7 @@ func TestMigrate_partitions_only_a_new_ledger(t *testing.T) {
 	}
 }
 
-func TestPending_returns_the_script_without_running_it(t *testing.T) {
+func TestPendingReturnsTheScriptWithoutRunningIt(t *testing.T) {
 	t.Parallel()
 
 	e := currentDatabase(1)

@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-func TestReadMigrations_splits_statements_at_a_semicolon_before_an_empty_line(t *testing.T) {
+func TestReadMigrationsSplitsStatementsAtASemicolonBeforeAnEmptyLine(t *testing.T) {
 	t.Parallel()
 
 	files := fstest.MapFS{
@@ -27,7 +27,7 @@ func TestReadMigrations_splits_statements_at_a_semicolon_before_an_empty_line(t 
 	requireEqual(t, migrations[1].Statements, []string{"CREATE INDEX ON inbox"})
 }
 
-func TestReadMigrations_refuses_a_missing_folder_and_a_file_without_a_number(t *testing.T) {
+func TestReadMigrationsRefusesAMissingFolderAndAFileWithoutANumber(t *testing.T) {
 	t.Parallel()
 
 	_, err := ReadMigrations(fstest.MapFS{}, strings.Clone)
@@ -37,7 +37,7 @@ func TestReadMigrations_refuses_a_missing_folder_and_a_file_without_a_number(t *
 	requireError(t, err, strconv.ErrSyntax)
 }
 
-func TestScript_is_empty_without_statements(t *testing.T) {
+func TestScriptIsEmptyWithoutStatements(t *testing.T) {
 	t.Parallel()
 
 	if got := Script(nil); got != "" {
@@ -45,7 +45,7 @@ func TestScript_is_empty_without_statements(t *testing.T) {
 	}
 }
 
-func TestExportMigrations_guards_every_migration_of_an_engine_with_a_legacy_format(t *testing.T) {
+func TestExportMigrationsGuardsEveryMigrationOfAnEngineWithALegacyFormat(t *testing.T) {
 	t.Parallel()
 
 	plain, err := ExportMigrations(emptyDatabase(), tables, Layout{})

@@ -26,7 +26,7 @@ func atDepth(depth int, fn func()) {
 	}
 }
 
-func TestFind_returns_the_handler_of_the_pool_on_this_goroutine(t *testing.T) {
+func TestFindReturnsTheHandlerOfThePoolOnThisGoroutine(t *testing.T) {
 	t.Parallel()
 
 	outer, outerPool := newHandler()
@@ -57,7 +57,7 @@ func TestFind_returns_the_handler_of_the_pool_on_this_goroutine(t *testing.T) {
 	want("after the outer handler", Find(outerPool), nil)
 }
 
-func TestFind_ignores_the_frames_of_an_aborted_handler(t *testing.T) {
+func TestFindIgnoresTheFramesOfAnAbortedHandler(t *testing.T) {
 	t.Parallel()
 
 	for name, abort := range map[string]func(){"panic": func() { panic("on purpose") }, "Goexit": runtime.Goexit} {
@@ -93,7 +93,7 @@ func TestFind_ignores_the_frames_of_an_aborted_handler(t *testing.T) {
 	}
 }
 
-func TestNumbers_are_read_from_the_stack(t *testing.T) {
+func TestNumbersAreReadFromTheStack(t *testing.T) {
 	t.Parallel()
 
 	for number := range 300 {
@@ -111,7 +111,7 @@ func TestNumbers_are_read_from_the_stack(t *testing.T) {
 	}
 }
 
-func TestFind_tells_concurrent_handlers_apart(t *testing.T) {
+func TestFindTellsConcurrentHandlersApart(t *testing.T) {
 	t.Parallel()
 
 	const handlers = 3 * blockSize
@@ -141,7 +141,7 @@ func TestFind_tells_concurrent_handlers_apart(t *testing.T) {
 	ended.Wait()
 }
 
-func BenchmarkFind_outside_while_a_handler_runs(b *testing.B) {
+func BenchmarkFindOutsideWhileAHandlerRuns(b *testing.B) {
 	_, pool := newHandler()
 
 	running.count.Add(1)

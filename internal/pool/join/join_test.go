@@ -71,7 +71,7 @@ func exec(ctx context.Context, on runner, query string) error {
 	return err
 }
 
-func TestStatement_goes_where_its_context_says(t *testing.T) {
+func TestStatementGoesWhereItsContextSays(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -86,7 +86,7 @@ func TestStatement_goes_where_its_context_says(t *testing.T) {
 	}
 }
 
-func TestStatement_of_a_returned_handler_is_not_sent(t *testing.T) {
+func TestStatementOfAReturnedHandlerIsNotSent(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -96,7 +96,7 @@ func TestStatement_of_a_returned_handler_is_not_sent(t *testing.T) {
 	f.Expect()
 }
 
-func TestOnWrite_is_called_only_for_writes(t *testing.T) {
+func TestOnWriteIsCalledOnlyForWrites(t *testing.T) {
 	t.Parallel()
 
 	f, writes := newFixture(t), 0
@@ -111,7 +111,7 @@ func TestOnWrite_is_called_only_for_writes(t *testing.T) {
 	}
 }
 
-func TestTransaction_under_a_handler_is_a_savepoint(t *testing.T) {
+func TestTransactionUnderAHandlerIsASavepoint(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -123,7 +123,7 @@ func TestTransaction_under_a_handler_is_a_savepoint(t *testing.T) {
 	f.Expect("SAVEPOINT inbox_1", insert, "RELEASE SAVEPOINT inbox_1")
 }
 
-func TestTransaction_without_the_handlers_context_refuses_its_statements(t *testing.T) {
+func TestTransactionWithoutTheHandlersContextRefusesItsStatements(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -135,7 +135,7 @@ func TestTransaction_without_the_handlers_context_refuses_its_statements(t *test
 	f.Expect("pool: begin", "pool: rollback")
 }
 
-func TestTransaction_that_is_detached_accepts_any_context(t *testing.T) {
+func TestTransactionThatIsDetachedAcceptsAnyContext(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -147,7 +147,7 @@ func TestTransaction_that_is_detached_accepts_any_context(t *testing.T) {
 	f.Expect("pool: begin", "pool: "+insert, "pool: commit")
 }
 
-func TestRows_stay_readable_while_other_statements_run(t *testing.T) {
+func TestRowsStayReadableWhileOtherStatementsRun(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -176,7 +176,7 @@ func TestRows_stay_readable_while_other_statements_run(t *testing.T) {
 	}
 }
 
-func TestPreparedStatement_is_routed_at_each_execution(t *testing.T) {
+func TestPreparedStatementIsRoutedAtEachExecution(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -191,7 +191,7 @@ func TestPreparedStatement_is_routed_at_each_execution(t *testing.T) {
 	f.Expect("pool: prepare "+insert, "prepare "+insert, "execute "+insert, "pool: execute "+insert)
 }
 
-func TestPreparing_under_a_handler_needs_no_second_connection(t *testing.T) {
+func TestPreparingUnderAHandlerNeedsNoSecondConnection(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -205,7 +205,7 @@ func TestPreparing_under_a_handler_needs_no_second_connection(t *testing.T) {
 	f.Expect("prepare "+insert, insert)
 }
 
-func TestConn_stays_in_the_transaction_that_it_has_joined(t *testing.T) {
+func TestConnStaysInTheTransactionThatItHasJoined(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t)
@@ -223,7 +223,7 @@ func TestConn_stays_in_the_transaction_that_it_has_joined(t *testing.T) {
 	f.ok(conn.Close())
 }
 
-func TestConn_leaves_a_leftover_unless_it_could_undo_its_change(t *testing.T) {
+func TestConnLeavesALeftoverUnlessItCouldUndoItsChange(t *testing.T) {
 	t.Parallel()
 
 	for name, c := range map[string]struct {

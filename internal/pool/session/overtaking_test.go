@@ -45,7 +45,7 @@ func TestOvertaking(t *testing.T) {
 	}
 }
 
-func TestOvertaking_depends_on_the_goroutine_that_continues(t *testing.T) {
+func TestOvertakingDependsOnTheGoroutineThatContinues(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})

@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-func TestNestedTransactions_are_savepoints(t *testing.T) {
+func TestNestedTransactionsAreSavepoints(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -27,7 +27,7 @@ func TestNestedTransactions_are_savepoints(t *testing.T) {
 	f.Expect()
 }
 
-func TestCommit_rolls_back_after_a_failed_statement(t *testing.T) {
+func TestCommitRollsBackAfterAFailedStatement(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -39,7 +39,7 @@ func TestCommit_rolls_back_after_a_failed_statement(t *testing.T) {
 	f.Expect(setFirst, violation, undoFirst, closeFirst)
 }
 
-func TestAbortedSavepoint_is_rolled_back_before_a_statement_outside_it(t *testing.T) {
+func TestAbortedSavepointIsRolledBackBeforeAStatementOutsideIt(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -51,7 +51,7 @@ func TestAbortedSavepoint_is_rolled_back_before_a_statement_outside_it(t *testin
 	f.Expect(setFirst, violation, undoFirst, closeFirst, insert)
 }
 
-func TestSavepoint_is_rolled_back_when_its_context_ends(t *testing.T) {
+func TestSavepointIsRolledBackWhenItsContextEnds(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -66,7 +66,7 @@ func TestSavepoint_is_rolled_back_when_its_context_ends(t *testing.T) {
 	f.Expect(setFirst, undoFirst, closeFirst, insert)
 }
 
-func TestRollback_never_undoes_a_write_from_outside_the_savepoint(t *testing.T) {
+func TestRollbackNeverUndoesAWriteFromOutsideTheSavepoint(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -84,7 +84,7 @@ func TestRollback_never_undoes_a_write_from_outside_the_savepoint(t *testing.T) 
 	f.Expect(setFirst, insert, insertB)
 }
 
-func TestCheckpoint_restores_an_aborted_transaction(t *testing.T) {
+func TestCheckpointRestoresAnAbortedTransaction(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -116,7 +116,7 @@ func (f *fixture) write(statement string, end func(*Scope) error) error {
 	return end(inner)
 }
 
-func TestSpare_saves_round_trips(t *testing.T) {
+func TestSpareSavesRoundTrips(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, spareEngine{})
@@ -134,7 +134,7 @@ func TestSpare_saves_round_trips(t *testing.T) {
 	f.Expect(closeFirst)
 }
 
-func TestSpare_is_renewed_after_a_statement_has_run_in_it(t *testing.T) {
+func TestSpareIsRenewedAfterAStatementHasRunInIt(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, spareEngine{})
@@ -145,7 +145,7 @@ func TestSpare_is_renewed_after_a_statement_has_run_in_it(t *testing.T) {
 	f.Expect(setFirst, insert, undoFirst, insertB, renew, insert, undoFirst)
 }
 
-func TestSpare_is_not_used_once_user_code_may_handle_savepoints(t *testing.T) {
+func TestSpareIsNotUsedOnceUserCodeMayHandleSavepoints(t *testing.T) {
 	t.Parallel()
 
 	exposed := newFixture(t, spareEngine{})
@@ -158,7 +158,7 @@ func TestSpare_is_not_used_once_user_code_may_handle_savepoints(t *testing.T) {
 	readOnly.Expect(setFirst, "SET TRANSACTION READ ONLY", closeFirst)
 }
 
-func TestBatch_omits_savepoints_until_a_rollback_needs_one(t *testing.T) {
+func TestBatchOmitsSavepointsUntilARollbackNeedsOne(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, spareEngine{})

@@ -21,7 +21,7 @@ func (f *fixture) execElsewhere(query string) <-chan error {
 	return done
 }
 
-func TestTurn_another_goroutine_waits_for_the_end_of_a_savepoint(t *testing.T) {
+func TestTurnAnotherGoroutineWaitsForTheEndOfASavepoint(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestTurn_another_goroutine_waits_for_the_end_of_a_savepoint(t *testing.T) {
 	})
 }
 
-func TestTurn_an_idle_savepoint_is_shared(t *testing.T) {
+func TestTurnAnIdleSavepointIsShared(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestTurn_an_idle_savepoint_is_shared(t *testing.T) {
 	})
 }
 
-func TestTurn_a_statement_does_not_wait_for_an_InTx(t *testing.T) {
+func TestTurnAStatementDoesNotWaitForAnInTx(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestTurn_a_statement_does_not_wait_for_an_InTx(t *testing.T) {
 	})
 }
 
-func TestCallback_gets_an_error_instead_of_a_deadlock(t *testing.T) {
+func TestCallbackGetsAnErrorInsteadOfADeadlock(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -126,7 +126,7 @@ func (f *fixture) query(ctx context.Context, r *result) *Cursor {
 
 func readRow() (done bool, err error) { return false, nil }
 
-func TestCursor_streams_until_the_next_statement(t *testing.T) {
+func TestCursorStreamsUntilTheNextStatement(t *testing.T) {
 	t.Parallel()
 
 	f, r := newFixture(t, fakedb.Engine{}), new(result)
@@ -143,7 +143,7 @@ func TestCursor_streams_until_the_next_statement(t *testing.T) {
 	f.ok(cursor.Read(readRow))
 }
 
-func TestCursor_returns_an_error_that_occurred_while_it_was_buffered(t *testing.T) {
+func TestCursorReturnsAnErrorThatOccurredWhileItWasBuffered(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -154,7 +154,7 @@ func TestCursor_returns_an_error_that_occurred_while_it_was_buffered(t *testing.
 	f.Expect()
 }
 
-func TestCursor_is_discarded_when_the_handler_returns(t *testing.T) {
+func TestCursorIsDiscardedWhenTheHandlerReturns(t *testing.T) {
 	t.Parallel()
 
 	f, r := newFixture(t, fakedb.Engine{}), new(result)
@@ -168,7 +168,7 @@ func TestCursor_is_discarded_when_the_handler_returns(t *testing.T) {
 	f.ok(f.session.Check())
 }
 
-func TestCursor_interrupts_the_driver_only_while_a_caller_waits(t *testing.T) {
+func TestCursorInterruptsTheDriverOnlyWhileACallerWaits(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {

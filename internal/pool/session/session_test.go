@@ -77,7 +77,7 @@ func (f *fixture) ok(err error) {
 	f.is(err, nil)
 }
 
-func TestScope_refuses_everything_after_its_handler_has_returned(t *testing.T) {
+func TestScopeRefusesEverythingAfterItsHandlerHasReturned(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -92,7 +92,7 @@ func TestScope_refuses_everything_after_its_handler_has_returned(t *testing.T) {
 	f.Expect(setFirst)
 }
 
-func TestSettle_fails_the_session_if_a_savepoint_is_open(t *testing.T) {
+func TestSettleFailsTheSessionIfASavepointIsOpen(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -103,7 +103,7 @@ func TestSettle_fails_the_session_if_a_savepoint_is_open(t *testing.T) {
 	}
 }
 
-func TestConflict_interrupts_the_handler_and_stays_its_error(t *testing.T) {
+func TestConflictInterruptsTheHandlerAndStaysItsError(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -118,7 +118,7 @@ func TestConflict_interrupts_the_handler_and_stays_its_error(t *testing.T) {
 	f.Expect("UPDATE deadlock")
 }
 
-func TestIgnoredFailure_asks_for_guards(t *testing.T) {
+func TestIgnoredFailureAsksForGuards(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -132,7 +132,7 @@ func TestIgnoredFailure_asks_for_guards(t *testing.T) {
 	}
 }
 
-func TestGuardedStatement_fails_alone(t *testing.T) {
+func TestGuardedStatementFailsAlone(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -144,7 +144,7 @@ func TestGuardedStatement_fails_alone(t *testing.T) {
 	f.Expect(setFirst, violation, undoFirst, closeFirst, setFirst, insert, closeFirst)
 }
 
-func TestPrepare_is_guarded_and_Use_is_not(t *testing.T) {
+func TestPrepareIsGuardedAndUseIsNot(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -157,7 +157,7 @@ func TestPrepare_is_guarded_and_Use_is_not(t *testing.T) {
 	f.Expect(setFirst, undoFirst, closeFirst)
 }
 
-func TestInterruptedStatement_fails_the_session(t *testing.T) {
+func TestInterruptedStatementFailsTheSession(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, fakedb.Engine{})
@@ -171,7 +171,7 @@ func TestInterruptedStatement_fails_the_session(t *testing.T) {
 	f.is(f.session.Check(), context.Canceled)
 }
 
-func TestLeftovers_close_the_connection(t *testing.T) {
+func TestLeftoversCloseTheConnection(t *testing.T) {
 	t.Parallel()
 
 	const lock, unlock, set = "SELECT pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)", "SET a = 1"
@@ -222,7 +222,7 @@ func (g *recordingGuard) Admit(_ context.Context, mayEndTx bool) error {
 	return nil
 }
 
-func TestGuard_learns_which_statements_may_end_the_transaction(t *testing.T) {
+func TestGuardLearnsWhichStatementsMayEndTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	for _, batch := range []bool{false, true} {
@@ -240,7 +240,7 @@ func TestGuard_learns_which_statements_may_end_the_transaction(t *testing.T) {
 	}
 }
 
-func TestBatch_fails_before_a_statement_that_may_commit(t *testing.T) {
+func TestBatchFailsBeforeAStatementThatMayCommit(t *testing.T) {
 	t.Parallel()
 
 	for _, c := range []struct {

@@ -134,7 +134,7 @@ func TestIsolation(t *testing.T) {
 	}
 }
 
-func TestSettle_judges_an_exposure_during_a_statement(t *testing.T) {
+func TestSettleJudgesAnExposureDuringAStatement(t *testing.T) {
 	t.Parallel()
 
 	f, query := newFixtureAt(t, sql.LevelRepeatableRead), sqltext.Parse(readA)

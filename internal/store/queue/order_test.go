@@ -6,7 +6,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-func TestBounds_only_rise_until_the_server_is_another_one(t *testing.T) {
+func TestBoundsOnlyRiseUntilTheServerIsAnotherOne(t *testing.T) {
 	t.Parallel()
 
 	var b bounds
@@ -31,7 +31,7 @@ func TestBounds_only_rise_until_the_server_is_another_one(t *testing.T) {
 	require("on another server", 0)
 }
 
-func TestBounds_are_of_a_limited_number_of_ordering_keys(t *testing.T) {
+func TestBoundsAreOfALimitedNumberOfOrderingKeys(t *testing.T) {
 	t.Parallel()
 
 	var b bounds

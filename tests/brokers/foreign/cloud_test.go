@@ -16,7 +16,7 @@ import (
 // Google Pub/Sub and Amazon SQS do not run on a test's machine. These tests unmarshal what their servers deliver with
 // Watermill's packages, and pass it to the service.
 
-func TestGooglePubSub_messages_of_other_producers_are_events_with_the_ids_of_the_server(t *testing.T) {
+func TestGooglePubSubMessagesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T) {
 	t.Parallel()
 
 	delivered := func(id, body string, attributes map[string]string) *message.Message {
@@ -45,7 +45,7 @@ func TestGooglePubSub_messages_of_other_producers_are_events_with_the_ids_of_the
 	s.db.RequireOnce(t, "a", "b", "c", "d")
 }
 
-func TestSQS_messages_of_other_producers_are_events_with_the_ids_of_the_server(t *testing.T) {
+func TestSQSMessagesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T) {
 	t.Parallel()
 
 	delivered := func(id, body string, attributes map[string]string) *message.Message {

@@ -31,7 +31,7 @@ func onEveryLog(t *testing.T, scenario func(t *testing.T, on *topic)) {
 	}
 }
 
-func TestCoordinates_are_the_same_for_whoever_reads_the_topic_again(t *testing.T) {
+func TestCoordinatesAreTheSameForWhoeverReadsTheTopicAgain(t *testing.T) {
 	t.Parallel()
 	onEveryLog(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
@@ -59,7 +59,7 @@ func TestCoordinates_are_the_same_for_whoever_reads_the_topic_again(t *testing.T
 
 // If somebody copies messages from one topic to another with their headers, the coordinates in the headers are those of
 // the first topic.
-func TestCoordinates_that_a_producer_sends_are_not_believed(t *testing.T) {
+func TestCoordinatesThatAProducerSendsAreNotBelieved(t *testing.T) {
 	t.Parallel()
 	onEveryLog(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
@@ -74,7 +74,7 @@ func TestCoordinates_that_a_producer_sends_are_not_believed(t *testing.T) {
 
 // Coordinates also works with messages of Watermill's publisher, and with Watermill's subscriber, which has the
 // coordinates in the message's context.
-func TestCoordinates_of_Kafka_are_there_for_messages_of_Watermill(t *testing.T) {
+func TestCoordinatesOfKafkaAreThereForMessagesOfWatermill(t *testing.T) {
 	t.Parallel()
 
 	on := openKafka(t)
@@ -98,7 +98,7 @@ func TestCoordinates_of_Kafka_are_there_for_messages_of_Watermill(t *testing.T) 
 	s.db.RequireOnce(t, "a", "b")
 }
 
-func TestForeign_record_of_Kafka_keeps_binary_headers_and_may_have_no_value(t *testing.T) {
+func TestForeignRecordOfKafkaKeepsBinaryHeadersAndMayHaveNoValue(t *testing.T) {
 	t.Parallel()
 
 	on := openKafka(t)
@@ -133,7 +133,7 @@ func TestForeign_record_of_Kafka_keeps_binary_headers_and_may_have_no_value(t *t
 
 // Watermill's own unmarshalers cannot read these messages: that of its nats package fails for ever, and that of its
 // jetstream package panics.
-func TestForeign_message_of_NATS_may_repeat_a_header(t *testing.T) {
+func TestForeignMessageOfNATSMayRepeatAHeader(t *testing.T) {
 	t.Parallel()
 
 	for name, open := range map[string]func(*testing.T) *topic{"nats": openNATS, "jetstream": openJetStream} {

@@ -54,7 +54,7 @@ func openDying(t *testing.T) (dying, dead *topic) {
 }
 
 // Report: watermill-amqp 23.
-func TestForeign_dead_letter_of_RabbitMQ_is_the_same_event_and_is_handled(t *testing.T) {
+func TestForeignDeadLetterOfRabbitMQIsTheSameEventAndIsHandled(t *testing.T) {
 	t.Parallel()
 
 	dying, dead := openDying(t)
@@ -95,7 +95,7 @@ func TestForeign_dead_letter_of_RabbitMQ_is_the_same_event_and_is_handled(t *tes
 }
 
 // Report: watermill-amqp 23.
-func TestForeign_dead_letter_of_a_message_of_Watermill_keeps_its_UUID(t *testing.T) {
+func TestForeignDeadLetterOfAMessageOfWatermillKeepsItsUUID(t *testing.T) {
 	t.Parallel()
 
 	dying, dead := openDying(t)
@@ -131,7 +131,7 @@ func TestForeign_dead_letter_of_a_message_of_Watermill_keeps_its_UUID(t *testing
 }
 
 // If a handler publishes a dead letter again with its metadata, x-death is text.
-func TestForeign_dead_letter_that_is_published_again_may_die_again(t *testing.T) {
+func TestForeignDeadLetterThatIsPublishedAgainMayDieAgain(t *testing.T) {
 	t.Parallel()
 
 	dying, dead := openDying(t)
@@ -161,7 +161,7 @@ func TestForeign_dead_letter_that_is_published_again_may_die_again(t *testing.T)
 }
 
 // Quorum queues count deliveries in a header that is an integer. Report: watermill-amqp 23.
-func TestForeign_message_that_a_quorum_queue_delivers_again_is_handled(t *testing.T) {
+func TestForeignMessageThatAQuorumQueueDeliversAgainIsHandled(t *testing.T) {
 	t.Parallel()
 
 	config := wmamqp.NewDurableQueueConfig(rabbitMQURL(t))

@@ -12,7 +12,7 @@ import (
 
 // Debezium's outbox event router sends the event's id in the header "id" and the aggregate's id as key. After a restart,
 // the connector publishes the events again whose position it had not stored.
-func TestKafka_event_that_Debezium_publishes_again_has_one_effect(t *testing.T) {
+func TestKafkaEventThatDebeziumPublishesAgainHasOneEffect(t *testing.T) {
 	t.Parallel()
 
 	addr, err := servers.FromEnv("kafka")

@@ -13,7 +13,7 @@ import (
 )
 
 // Report: watermill-amqp 23.
-func TestForeign_headers_of_every_type_come_through_RabbitMQ_as_text(t *testing.T) {
+func TestForeignHeadersOfEveryTypeComeThroughRabbitMQAsText(t *testing.T) {
 	t.Parallel()
 
 	on := openRabbitMQ(t)
@@ -66,7 +66,7 @@ func TestForeign_headers_of_every_type_come_through_RabbitMQ_as_text(t *testing.
 }
 
 // An id in a header may be a number.
-func TestForeign_ids_that_are_numbers_tell_messages_of_RabbitMQ_apart(t *testing.T) {
+func TestForeignIdsThatAreNumbersTellMessagesOfRabbitMQApart(t *testing.T) {
 	t.Parallel()
 
 	on := openRabbitMQ(t)
@@ -88,7 +88,7 @@ func TestForeign_ids_that_are_numbers_tell_messages_of_RabbitMQ_apart(t *testing
 }
 
 // If the header CC is text, RabbitMQ refuses the message and closes the channel.
-func TestForeign_message_that_names_more_queues_can_be_passed_on(t *testing.T) {
+func TestForeignMessageThatNamesMoreQueuesCanBePassedOn(t *testing.T) {
 	t.Parallel()
 
 	first, second, third := openRabbitMQ(t), openRabbitMQ(t), openRabbitMQ(t)
@@ -125,7 +125,7 @@ func TestForeign_message_that_names_more_queues_can_be_passed_on(t *testing.T) {
 }
 
 // When a queue is deleted, Watermill's subscriber reads empty deliveries from the closed channel until it reconnects.
-func TestForeign_queue_that_is_deleted_yields_no_empty_messages(t *testing.T) {
+func TestForeignQueueThatIsDeletedYieldsNoEmptyMessages(t *testing.T) {
 	t.Parallel()
 
 	on := openRabbitMQ(t)

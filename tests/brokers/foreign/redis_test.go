@@ -53,7 +53,7 @@ func (r redisStream) add(t *testing.T, fields ...string) {
 	}
 }
 
-func TestRedis_entries_of_other_producers_are_events_with_the_ids_of_the_server(t *testing.T) {
+func TestRedisEntriesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T) {
 	t.Parallel()
 
 	on := openRedis(t)
@@ -78,7 +78,7 @@ func TestRedis_entries_of_other_producers_are_events_with_the_ids_of_the_server(
 	}
 }
 
-func TestRedis_messages_of_Watermill_keep_their_UUID(t *testing.T) {
+func TestRedisMessagesOfWatermillKeepTheirUUID(t *testing.T) {
 	t.Parallel()
 
 	on := openRedis(t)
@@ -106,7 +106,7 @@ func TestRedis_messages_of_Watermill_keep_their_UUID(t *testing.T) {
 }
 
 // Redis hands a message to another consumer after MaxIdleTime, while the first one still works on it.
-func TestRedis_message_that_another_consumer_claims_meanwhile_has_one_effect(t *testing.T) {
+func TestRedisMessageThatAnotherConsumerClaimsMeanwhileHasOneEffect(t *testing.T) {
 	t.Parallel()
 
 	on := openRedis(t)

@@ -15,7 +15,7 @@ import (
 
 // RabbitMQ's messages have a message-id. Those of Kafka and NATS have no id, so their coordinates identify them.
 // Reports: watermill 184, 192, 265.
-func TestForeign_messages_are_events_of_their_own_however_often_they_are_delivered(t *testing.T) {
+func TestForeignMessagesAreEventsOfTheirOwnHoweverOftenTheyAreDelivered(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
@@ -36,7 +36,7 @@ func TestForeign_messages_are_events_of_their_own_however_often_they_are_deliver
 }
 
 // Kafka's records have no property for an id, so here it is a header.
-func TestForeign_message_that_is_published_again_is_one_event(t *testing.T) {
+func TestForeignMessageThatIsPublishedAgainIsOneEvent(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
@@ -62,7 +62,7 @@ func TestForeign_message_that_is_published_again_is_one_event(t *testing.T) {
 	})
 }
 
-func TestForeign_CloudEvent_is_found_in_the_spelling_of_its_binding(t *testing.T) {
+func TestForeignCloudEventIsFoundInTheSpellingOfItsBinding(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
@@ -114,7 +114,7 @@ func TestForeign_CloudEvent_is_found_in_the_spelling_of_its_binding(t *testing.T
 }
 
 // Report: watermill 184, 192, 265.
-func TestForeign_message_without_id_is_an_error_that_holds_up_nothing(t *testing.T) {
+func TestForeignMessageWithoutIdIsAnErrorThatHoldsUpNothing(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, nil) // without coordinates as ids
@@ -152,7 +152,7 @@ func TestForeign_message_without_id_is_an_error_that_holds_up_nothing(t *testing
 	})
 }
 
-func TestForeign_unmarshalers_leave_messages_of_Watermill_unchanged(t *testing.T) {
+func TestForeignUnmarshalersLeaveMessagesOfWatermillUnchanged(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)

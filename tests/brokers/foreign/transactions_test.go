@@ -13,7 +13,7 @@ import (
 
 // A producer that aborts a transaction sends its events again, with the same ids and possibly other contents. If the
 // aborted ones were handled, the committed ones would be duplicates.
-func TestKafka_event_of_an_aborted_transaction_does_not_replace_the_committed_one(t *testing.T) {
+func TestKafkaEventOfAnAbortedTransactionDoesNotReplaceTheCommittedOne(t *testing.T) {
 	t.Parallel()
 
 	addr, err := servers.FromEnv("kafka")

@@ -44,7 +44,7 @@ func connectKeyed(t *testing.T, server, topic string) (sub message.Subscriber, p
 	return sub, pub
 }
 
-func TestOpenBreaker_leaves_the_backlog_in_the_broker_and_keeps_its_order(t *testing.T) {
+func TestOpenBreakerLeavesTheBacklogInTheBrokerAndKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 
 	const events, customers, prefetch = 100, 4, 16

@@ -35,7 +35,7 @@ func recordOf(ctx context.Context) record {
 	return record{int64(partition), offset, timestamp.UnixMilli(), string(key), hasPartition && hasOffset && hasTimestamp && hasKey}
 }
 
-func TestKafkasData_is_in_every_attempt(t *testing.T) {
+func TestKafkasDataIsInEveryAttempt(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "kafka") {
@@ -111,7 +111,7 @@ func TestKafkasData_is_in_every_attempt(t *testing.T) {
 	}
 }
 
-func TestWatermillSQLsTransaction_causes_a_warning_before_any_retry(t *testing.T) {
+func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "that names its type", func(t *testing.T, db *testdb.DB) {

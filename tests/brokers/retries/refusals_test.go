@@ -21,7 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestOutputAboveTheBrokersLimit_becomes_a_dead_letter(t *testing.T) {
+func TestOutputAboveTheBrokersLimitBecomesADeadLetter(t *testing.T) {
 	t.Parallel()
 
 	const size = 2 << 20 // Kafka and NATS take about 1 MiB by default
@@ -71,7 +71,7 @@ func TestOutputAboveTheBrokersLimit_becomes_a_dead_letter(t *testing.T) {
 var aboveRabbitMQsLimit [128<<20 + 1]byte
 
 // RabbitMQ 3 takes 128 MiB by default, so this test leaves out the database.
-func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
+func TestOutputAboveRabbitMQsLimitIsARefusal(t *testing.T) {
 	t.Parallel()
 
 	if !running.Slow(t) || !servers.Included(t, "rabbitmq") {

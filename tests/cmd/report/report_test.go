@@ -17,7 +17,7 @@ func reportOn(pattern string, flags ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestReport_counts_neither_parents_nor_omitted_tests(t *testing.T) {
+func TestReportCountsNeitherParentsNorOmittedTests(t *testing.T) {
 	t.Parallel()
 
 	out, err := reportOn("Engines|Unit|Omitted")
@@ -27,7 +27,7 @@ func TestReport_counts_neither_parents_nor_omitted_tests(t *testing.T) {
 	require.Equal(t, "summary", summary, "Tests by server: nats 2, other 1, postgres 1, sqlite 1\nA note.\n3 passed, 0 failed\n")
 }
 
-func TestReport_shows_the_cause_of_a_failure(t *testing.T) {
+func TestReportShowsTheCauseOfAFailure(t *testing.T) {
 	t.Parallel()
 
 	for name, c := range map[string]struct{ pattern, flag, cause, lastLine string }{

@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestAbandoned_handler_does_not_hold_up_its_ordering_key(t *testing.T) {
+func TestAbandonedHandlerDoesNotHoldUpItsOrderingKey(t *testing.T) {
 	t.Parallel()
 
 	const timeout = 3 * time.Second // the whole line has to arrive within it, also on a busy machine

@@ -15,7 +15,7 @@ import (
 )
 
 // A placeholder is marked in the table of steps. At SERIALIZABLE, InnoDB locks the gaps around the rows that a transaction reads.
-func TestFormerIdentity_does_not_block_Once(t *testing.T) {
+func TestFormerIdentityDoesNotBlockOnce(t *testing.T) {
 	t.Parallel()
 
 	const events = 6 // whether a step falls into a locked gap depends on the event's key

@@ -26,7 +26,7 @@ var (
 	modes      = map[string][]inbox.SubscriberOption{"direct": nil, "stored": {storeFirst}}
 )
 
-func TestFormerIdentity_old_and_new_side_by_side(t *testing.T) {
+func TestFormerIdentityOldAndNewSideBySide(t *testing.T) {
 	t.Parallel()
 
 	for oldMode, oldOptions := range modes {
@@ -92,7 +92,7 @@ func TestFormerIdentity(t *testing.T) {
 	})
 }
 
-func TestFormerIdentity_with_a_new_id_function(t *testing.T) {
+func TestFormerIdentityWithANewIdFunction(t *testing.T) {
 	t.Parallel()
 
 	db := testdb.OpenWithEffects(t, testdb.Default())

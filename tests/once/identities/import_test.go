@@ -65,7 +65,7 @@ func TestImport(t *testing.T) {
 	})
 }
 
-func TestImport_compares_with_the_service(t *testing.T) {
+func TestImportComparesWithTheService(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, engines, "from another program", func(t *testing.T, db *testdb.DB) {
 		const id = "7C9E6679-7425-40DE-944B-E07FC1F900E7"
@@ -89,7 +89,7 @@ func TestImport_compares_with_the_service(t *testing.T) {
 }
 
 // The steps are those of docs/identity.md.
-func TestImport_cut_over_without_downtime(t *testing.T) {
+func TestImportCutOverWithoutDowntime(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {

@@ -27,7 +27,7 @@ import (
 
 const cloudEvent = `{"specversion":"1.0","id":"e1","source":"/shop","type":"paid"}`
 
-func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
+func TestKnownProducersRepublishedEventsHaveOneEffect(t *testing.T) {
 	t.Parallel()
 
 	const guid = "6f9619ff-8b86-4011-b42d-00c04fc964ff"
@@ -60,7 +60,7 @@ func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
 	s.RequireOnce(t, append(slices.Collect(maps.Keys(formats)), "transport")...)
 }
 
-func TestDefaults_use_a_CloudEvent_only_without_another_id(t *testing.T) {
+func TestDefaultsUseACloudEventOnlyWithoutAnotherId(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
@@ -80,7 +80,7 @@ func TestDefaults_use_a_CloudEvent_only_without_another_id(t *testing.T) {
 	s.awaitWarning(t, "MassTransit")
 }
 
-func TestErrNoEventID_names_a_candidate_but_not_its_value(t *testing.T) {
+func TestErrNoEventIDNamesACandidateButNotItsValue(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
@@ -97,7 +97,7 @@ func TestErrNoEventID_names_a_candidate_but_not_its_value(t *testing.T) {
 	}
 }
 
-func TestWebhooks_and_the_CloudEvents_SDK_through_HTTP(t *testing.T) {
+func TestWebhooksAndTheCloudEventsSDKThroughHTTP(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers())

@@ -38,7 +38,7 @@ func (s *service) writeAs(prefix string) message.NoPublishHandlerFunc {
 	}
 }
 
-func TestFormerIdentity_that_several_events_share(t *testing.T) {
+func TestFormerIdentityThatSeveralEventsShare(t *testing.T) {
 	t.Parallel()
 
 	for mode, options := range modes {
@@ -129,7 +129,7 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 	}
 }
 
-func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
+func TestFormerIdentityLeavesNoCopyOfOutputs(t *testing.T) {
 	t.Parallel()
 
 	eventOf := func(id string) inbox.Event { return inbox.Event{Consumer: "billing", ID: id} }
@@ -191,7 +191,7 @@ func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
 	})
 }
 
-func TestFormerIdentity_with_shard_keys(t *testing.T) {
+func TestFormerIdentityWithShardKeys(t *testing.T) {
 	t.Parallel()
 
 	byOrder := inbox.WithShardKey(func(msg *message.Message) (string, error) { return orderOf(msg), nil })

@@ -18,7 +18,7 @@ import (
 )
 
 // UnmarshalGitHub is the example in docs/recipes.md; tests/repository/docs keeps both copies equal.
-func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
+func TestWebhooksWithABadSignatureDoNotUseUpTheirId(t *testing.T) {
 	t.Parallel()
 
 	const ( // GitHub's published test vector
@@ -59,7 +59,7 @@ func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 }
 
 // docs/dead-letters.md lists this among the changes of AddHandler.
-func TestWebhooks_get_the_handlers_status_unless_failures_are_stored(t *testing.T) {
+func TestWebhooksGetTheHandlersStatusUnlessFailuresAreStored(t *testing.T) {
 	t.Parallel()
 
 	refuse := func(msg *message.Message) error {

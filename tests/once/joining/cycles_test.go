@@ -217,7 +217,7 @@ func TestMutexCycle(t *testing.T) {
 	})
 }
 
-func TestSlowHandler_with_a_queue(t *testing.T) {
+func TestSlowHandlerWithAQueue(t *testing.T) {
 	t.Parallel()
 
 	// The slow part of the handlers takes longer than the inbox needs to suspect a deadlock.

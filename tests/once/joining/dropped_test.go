@@ -301,7 +301,7 @@ func TestDroppedContext(t *testing.T) {
 	})
 }
 
-func TestDroppedContext_with_pgx(t *testing.T) {
+func TestDroppedContextWithPgx(t *testing.T) {
 	t.Parallel()
 
 	dropped, engines := context.Background(), []testdb.Engine{testdb.PGX}

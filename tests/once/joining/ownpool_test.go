@@ -16,7 +16,7 @@ import (
 )
 
 // A pgx pool need not be the inbox's pool. The handlers' transactions then hold none of its connections, however many they are.
-func TestOwnPgxPool_is_waited_for(t *testing.T) {
+func TestOwnPgxPoolIsWaitedFor(t *testing.T) {
 	t.Parallel()
 
 	const slow = 6 * check // twice as long as a statement waits for a pool that handlers hold

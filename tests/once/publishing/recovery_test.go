@@ -171,7 +171,7 @@ func crashInPublish(t *testing.T, db *testdb.DB, direct bool) {
 	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
 }
 
-func TestAfterSIGKILL_a_stored_event_publishes_without_reaching_its_handler(t *testing.T) {
+func TestAfterSIGKILLAStoredEventPublishesWithoutReachingItsHandler(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {

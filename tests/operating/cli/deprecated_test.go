@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestPurge_with_the_deprecated_archive_flag(t *testing.T) {
+func TestPurgeWithTheDeprecatedArchiveFlag(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "deletes only archived events", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)

@@ -89,7 +89,7 @@ func (s *importTarget) imports(t *testing.T, args ...string) (out string) {
 	return out
 }
 
-func TestImport_compares_with_the_service(t *testing.T) {
+func TestImportComparesWithTheService(t *testing.T) {
 	t.Parallel()
 
 	engines, upper := []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, strings.ToUpper(importedUUID)

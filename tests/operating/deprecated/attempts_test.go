@@ -30,7 +30,7 @@ func requireDeadLetter(t *testing.T, ib *inbox.Inbox, attempts int, lastError st
 	require.Equal(t, "payload", string(dead[0].Message.Payload), "order e1")
 }
 
-func TestWithMaxAttempts_as_an_option_of_New(t *testing.T) {
+func TestWithMaxAttemptsAsAnOptionOfNew(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "inboxes share the count", func(t *testing.T, db *testdb.DB) {

@@ -64,7 +64,7 @@ func TestWithMaxTxRetries(t *testing.T) {
 	})
 }
 
-func TestInvalid_options_are_named(t *testing.T) {
+func TestInvalidOptionsAreNamed(t *testing.T) {
 	t.Parallel()
 
 	for want, opts := range map[string][]inbox.Option{

@@ -35,7 +35,7 @@ var acceptedFindings = map[string]map[string]string{
 // interface, and no type serves both forms. docs/upgrading.md has the change that programs need.
 var clientOptionFinding = regexp.MustCompile(`brokers/(amqp|kafka|nats)\.ClientOption: changed from struct\{configure func\([^)]+\)\} to interface`)
 
-func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
+func TestPublicAPIHasNoIncompatibleChanges(t *testing.T) {
 	t.Parallel()
 
 	current := loadAPI(t, top, "auto", append(sideModules(t, "HEAD"), "."))

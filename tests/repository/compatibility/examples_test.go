@@ -19,7 +19,7 @@ import (
 var coreVersion = regexp.MustCompile(regexp.QuoteMeta(root) + ` (v\S+)`)
 
 // A copied example gets the versions in its go.mod. If the example needs newer API, run `make pin EXAMPLES=_examples/NAME`.
-func TestExamples_compile_against_their_pins(t *testing.T) {
+func TestExamplesCompileAgainstTheirPins(t *testing.T) {
 	t.Parallel()
 
 	examples := make(map[string][]string) // by revision

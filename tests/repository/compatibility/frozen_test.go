@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/released"
 )
 
-func TestReleased_side_modules_compile_against_the_current_core(t *testing.T) {
+func TestReleasedSideModulesCompileAgainstTheCurrentCore(t *testing.T) {
 	t.Parallel()
 
 	forEachRevision(t, released.Frozen, func(t *testing.T, revision, tree string) {
@@ -18,7 +18,7 @@ func TestReleased_side_modules_compile_against_the_current_core(t *testing.T) {
 	})
 }
 
-func TestSide_modules_import_only_frozen_internal_packages(t *testing.T) {
+func TestSideModulesImportOnlyFrozenInternalPackages(t *testing.T) {
 	t.Parallel()
 
 	list := []string{"list", "-f", "{{range .Imports}}{{$.ImportPath}} {{.}}\n{{end}}"}

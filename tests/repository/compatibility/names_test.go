@@ -23,7 +23,7 @@ var declarations = []struct{ kind, folder, pattern string }{
 	{"alert", "metrics/alerts", `- alert: (\w+)`},
 }
 
-func TestCommands_flags_routes_and_metrics_keep_their_names(t *testing.T) {
+func TestCommandsFlagsRoutesAndMetricsKeepTheirNames(t *testing.T) {
 	t.Parallel()
 
 	forEachRevision(t, comparedRevisions(), func(t *testing.T, _, tree string) {

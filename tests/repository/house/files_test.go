@@ -12,7 +12,7 @@ import (
 
 // Everybody who fetches the module downloads its history and its files. Large files here have been programs, which
 // `go build` leaves in the folder of the command.
-func TestNo_large_files(t *testing.T) {
+func TestNoLargeFiles(t *testing.T) {
 	t.Parallel()
 
 	const limit = 1 << 20
@@ -33,7 +33,7 @@ func TestNo_large_files(t *testing.T) {
 }
 
 // An internal package may differ in a release, on which `make test_released` runs this suite.
-func TestOrdinary_services_use_only_the_public_API(t *testing.T) {
+func TestOrdinaryServicesUseOnlyThePublicAPI(t *testing.T) {
 	t.Parallel()
 
 	imports, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Imports}} {{.TestImports}} {{.XTestImports}}", "../../ordinary/...").Output()

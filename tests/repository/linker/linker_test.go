@@ -12,7 +12,7 @@ import (
 
 // If a program looks up a method by a name that is not constant, the linker keeps all exported methods of the whole
 // program. See https://pkg.go.dev/reflect#Value.MethodByName.
-func TestPrograms_keep_no_method_that_nobody_calls(t *testing.T) {
+func TestProgramsKeepNoMethodThatNobodyCalls(t *testing.T) {
 	t.Parallel()
 
 	program := filepath.Join(t.TempDir(), "program")

@@ -176,7 +176,7 @@ func TestRefusedOutput(t *testing.T) {
 	})
 }
 
-func TestAddHandler_keeps_the_name_of_its_publisher(t *testing.T) {
+func TestAddHandlerKeepsTheNameOfItsPublisher(t *testing.T) {
 	t.Parallel()
 
 	s, names := newService(t), make(chan string, 1)

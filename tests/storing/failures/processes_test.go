@@ -15,7 +15,7 @@ import (
 
 // After a failure of a router's publisher from Inbox.Publisher, the returned messages are saved as that publisher's messages.
 // Another process may still remember them as returned messages.
-func TestReturnedOutput_that_another_process_has_saved_for_its_publisher(t *testing.T) {
+func TestReturnedOutputThatAnotherProcessHasSavedForItsPublisher(t *testing.T) {
 	t.Parallel()
 
 	db := testdb.OpenWithEffects(t, testdb.Default())

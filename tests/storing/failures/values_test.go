@@ -145,7 +145,7 @@ func TestContextValueThatCannotBeStored(t *testing.T) {
 	})
 }
 
-func TestContextValueOfEveryAttempt_causes_no_warning(t *testing.T) {
+func TestContextValueOfEveryAttemptCausesNoWarning(t *testing.T) {
 	t.Parallel()
 
 	s, pubsub := newService(t), gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)

@@ -58,7 +58,7 @@ func TestAnUnprocessedEventWhoseMessageIsGone(t *testing.T) {
 	})
 }
 
-func TestForget_while_a_handler_runs_leaves_no_outputs(t *testing.T) {
+func TestForgetWhileAHandlerRunsLeavesNoOutputs(t *testing.T) {
 	t.Parallel()
 
 	for name, stored := range map[string]bool{"of a stored event": true, "of another one": false} {

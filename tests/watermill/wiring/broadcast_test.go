@@ -61,7 +61,7 @@ var broadcastWirings = map[string]func(t *testing.T, s *service){
 }
 
 // Brighter 375
-func TestBroadcast_handler(t *testing.T) {
+func TestBroadcastHandler(t *testing.T) {
 	t.Parallel()
 
 	for name, start := range broadcastWirings {

@@ -33,7 +33,7 @@ func permutations[T any](items []T) (all [][]T) {
 	return all
 }
 
-func TestAddHandler_is_safe_in_every_middleware_order(t *testing.T) {
+func TestAddHandlerIsSafeInEveryMiddlewareOrder(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "two failures and redeliveries leave one row", func(t *testing.T, db *testdb.DB) {

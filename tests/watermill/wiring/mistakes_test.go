@@ -38,7 +38,7 @@ func (s *service) audit(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-func TestRetry_inside_the_middleware(t *testing.T) {
+func TestRetryInsideTheMiddleware(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "undoes failed attempts and their AfterCommit functions", func(t *testing.T, db *testdb.DB) {
@@ -106,7 +106,7 @@ func (p joiningPublisher) Publish(topic string, msgs ...*message.Message) error 
 
 func (joiningPublisher) Close() error { return nil }
 
-func TestPoisonQueue_inside_the_middleware(t *testing.T) {
+func TestPoisonQueueInsideTheMiddleware(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "rolls back each time, and the requeued event is handled", func(t *testing.T, db *testdb.DB) {
@@ -141,7 +141,7 @@ type noDuplicates struct{}
 
 func (noDuplicates) IsDuplicate(context.Context, string) (bool, error) { return false, nil }
 
-func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
+func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 	t.Parallel()
 
 	timeout := middleware.Timeout(time.Hour)
@@ -213,7 +213,7 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 }
 
 //nolint:paralleltest // replaces the process's default logger
-func TestDefaultLogger_is_quiet_until_something_is_wrong(t *testing.T) {
+func TestDefaultLoggerIsQuietUntilSomethingIsWrong(t *testing.T) {
 	s := newService(t)
 
 	var err error

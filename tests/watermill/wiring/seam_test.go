@@ -53,7 +53,7 @@ func (s *service) auditInTx(msg *message.Message) error {
 	return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.write(msg.Context(), "audit") })
 }
 
-func TestInTx_in_front_of_AddHandler_is_refused(t *testing.T) {
+func TestInTxInFrontOfAddHandlerIsRefused(t *testing.T) {
 	t.Parallel()
 
 	forEachMode(t, func(t *testing.T, opts ...inbox.SubscriberOption) {
@@ -66,7 +66,7 @@ func TestInTx_in_front_of_AddHandler_is_refused(t *testing.T) {
 	})
 }
 
-func TestInTx_in_front_of_the_middleware_loses_no_event(t *testing.T) {
+func TestInTxInFrontOfTheMiddlewareLosesNoEvent(t *testing.T) {
 	t.Parallel()
 
 	for name, opts := range map[string][]inbox.SubscriberOption{
@@ -107,7 +107,7 @@ func TestInTx_in_front_of_the_middleware_loses_no_event(t *testing.T) {
 	}
 }
 
-func TestInTx_after_a_failed_handler_does_not_complete_the_event(t *testing.T) {
+func TestInTxAfterAFailedHandlerDoesNotCompleteTheEvent(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
@@ -143,7 +143,7 @@ func sessionOf(msg *message.Message) context.Context {
 	return msg.Context().Value(sessionKey{}).(context.Context)
 }
 
-func TestContext_taken_in_front_of_AddHandler_joins_the_transaction(t *testing.T) {
+func TestContextTakenInFrontOfAddHandlerJoinsTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	forEachMode(t, func(t *testing.T, opts ...inbox.SubscriberOption) {
@@ -156,7 +156,7 @@ func TestContext_taken_in_front_of_AddHandler_joins_the_transaction(t *testing.T
 	})
 }
 
-func TestIdentity_changed_in_front_of_AddHandler_gets_a_warning(t *testing.T) {
+func TestIdentityChangedInFrontOfAddHandlerGetsAWarning(t *testing.T) {
 	t.Parallel()
 
 	tenantAsSource := inbox.WithSource(func(msg *message.Message) string { return fmt.Sprint(msg.Context().Value(tenantKey{})) })
@@ -191,7 +191,7 @@ func TestIdentity_changed_in_front_of_AddHandler_gets_a_warning(t *testing.T) {
 	}
 }
 
-func TestHandler_inside_two_inboxes(t *testing.T) {
+func TestHandlerInsideTwoInboxes(t *testing.T) {
 	t.Parallel()
 
 	// newServices returns a service whose router picks the tenant's inbox.
@@ -250,7 +250,7 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 	})
 }
 
-func TestRequeued_message_goes_before_a_successor_that_was_running(t *testing.T) {
+func TestRequeuedMessageGoesBeforeASuccessorThatWasRunning(t *testing.T) {
 	t.Parallel()
 
 	for name, fail := range map[string]func(context.Context) error{
@@ -298,7 +298,7 @@ func TestRequeued_message_goes_before_a_successor_that_was_running(t *testing.T)
 // trackedSubscriber lets a test see when the inbox has dropped its last reference.
 type trackedSubscriber struct{ message.Subscriber }
 
-func TestStopped_handler_frees_its_name_and_its_subscriber(t *testing.T) {
+func TestStoppedHandlerFreesItsNameAndItsSubscriber(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
@@ -332,7 +332,7 @@ func TestStopped_handler_frees_its_name_and_its_subscriber(t *testing.T) {
 	})
 }
 
-func TestHandler_whose_context_has_ended_gets_no_warning(t *testing.T) {
+func TestHandlerWhoseContextHasEndedGetsNoWarning(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
@@ -348,7 +348,7 @@ func TestHandler_whose_context_has_ended_gets_no_warning(t *testing.T) {
 	require.Equal(t, "warnings", s.Log.Captured()[watermill.ErrorLogLevel], nil)
 }
 
-func TestBatch_inside_a_failed_InTx_writes_nothing(t *testing.T) {
+func TestBatchInsideAFailedInTxWritesNothing(t *testing.T) {
 	t.Parallel()
 
 	var (

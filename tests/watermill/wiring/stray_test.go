@@ -59,7 +59,7 @@ func (s *strayService) addDecorator() {
 	s.router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(s.dropContext))
 }
 
-func TestStored_message_without_its_context_is_refused(t *testing.T) {
+func TestStoredMessageWithoutItsContextIsRefused(t *testing.T) {
 	t.Parallel()
 
 	for name, start := range map[string]func(t *testing.T, s *strayService){
@@ -107,7 +107,7 @@ func TestStored_message_without_its_context_is_refused(t *testing.T) {
 	}
 }
 
-func TestDuplicate_from_the_broker_does_not_disturb_a_stored_message(t *testing.T) {
+func TestDuplicateFromTheBrokerDoesNotDisturbAStoredMessage(t *testing.T) {
 	t.Parallel()
 
 	s := newStrayService(t, testdb.OpenWithEffects(t, testdb.Default()))

@@ -21,7 +21,7 @@ func (s *service) setStatus(msg *message.Message) error {
 	return s.failing(1)(msg)
 }
 
-func TestValues_that_a_handler_sets_reach_the_code_in_front_of_it(t *testing.T) {
+func TestValuesThatAHandlerSetsReachTheCodeInFrontOfIt(t *testing.T) {
 	t.Parallel()
 
 	for name, start := range map[string]func(t *testing.T, s *service){
