@@ -8,6 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/poisontopic"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -19,11 +20,11 @@ func TestAPoisonCopy(t *testing.T) {
 
 		ib := db.New(t, partitioned, inbox.WithLogger(fixture.NewLog()))
 		ids := []string{eventAt(today().Add(-time.Hour)), "untimed"}
-		broker, poison := fixture.StartDeclining(t, ib)
+		broker, poison := poisontopic.StartDeclining(t, ib)
 
 		poison.Down.Store(true)
 		broker.DeliverIDs(t, ids...)
-		fixture.AwaitUnpublished(t, db, len(ids))
+		poisontopic.AwaitUnpublished(t, db, len(ids))
 		require.Equal(t, "records in the default partition", db.Count(t, "inbox_p_default"), 1)
 
 		purged, err := ib.Purge(t.Context(), 0)

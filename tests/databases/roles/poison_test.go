@@ -9,6 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/poisontopic"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -23,7 +24,7 @@ func TestPoisonCopiesNeedOnlyTheRightsFromTheDocumentation(t *testing.T) {
 
 	log := fixture.NewLog()
 	ib := service.New(t, inbox.WithLogger(log))
-	broker, poison := fixture.StartDeclining(t, ib)
+	broker, poison := poisontopic.StartDeclining(t, ib)
 
 	broker.DeliverIDs(t, "direct")
 	testdb.AwaitDead(t, ib, 1)
@@ -31,7 +32,7 @@ func TestPoisonCopiesNeedOnlyTheRightsFromTheDocumentation(t *testing.T) {
 
 	poison.Down.Store(true)
 	broker.DeliverIDs(t, "resent")
-	fixture.AwaitUnpublished(t, owner, 1)
+	poisontopic.AwaitUnpublished(t, owner, 1)
 
 	for _, line := range log.Errors() {
 		if strings.Contains(fmt.Sprint(line.Err), "permission denied") {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/poisontopic"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -21,7 +22,7 @@ func TestDeadLettersOfAllShardsReachThePoisonTopic(t *testing.T) {
 	s.applyVSchema(t)
 	s.createTables(t)
 
-	broker, poison := fixture.StartDeclining(t, s.ib)
+	broker, poison := poisontopic.StartDeclining(t, s.ib)
 	send := func(id string) { // the third message has no shard key, and is refused on arrival
 		broker.Deliver(t, order(id+" high", highCustomer), order(id+" low", lowCustomer), order(id+" none", ""))
 	}
