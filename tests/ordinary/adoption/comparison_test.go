@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-func TestShop_differs_only_in_repeated_effects(t *testing.T) {
+func TestShopDiffersOnlyInRepeatedEffects(t *testing.T) {
 	t.Parallel()
 
 	if !running.Slow(t) {

@@ -126,7 +126,7 @@ func runGo(t *testing.T, args ...string) string {
 	return string(output)
 }
 
-func TestReadmeDiff_is_the_whole_change(t *testing.T) {
+func TestReadmeDiffIsTheWholeChange(t *testing.T) {
 	t.Parallel()
 
 	diff := "\n" + readmeDiff(t)

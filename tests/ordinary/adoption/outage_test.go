@@ -22,13 +22,13 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
-func TestReadmeDiff_poisons_nothing_during_an_outage(t *testing.T) {
+func TestReadmeDiffPoisonsNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	requireNothingPoisoned(t, readmeMiddlewares(t), 0)
 }
 
 // This is the replacement for Timeout in docs/dead-letters.md.
-func TestHandlerTimeout_poisons_nothing_during_an_outage(t *testing.T) {
+func TestHandlerTimeoutPoisonsNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	requireNothingPoisoned(t, []string{"poisonQueue", "retry.Middleware", "ib.Middleware"}, 3*time.Second)
 }

@@ -63,7 +63,7 @@ func countCharges(t *testing.T, db *testdb.DB) int {
 	return db.Int(t, "SELECT count(*) FROM charges")
 }
 
-func TestRecipe_for_Subscribe_loops(t *testing.T) {
+func TestRecipeForSubscribeLoops(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
@@ -151,7 +151,7 @@ func (s fxService) module(t *testing.T) fx.Option {
 	)
 }
 
-func TestRecipe_for_fx_keeps_the_decorators_of_the_service(t *testing.T) {
+func TestRecipeForFxKeepsTheDecoratorsOfTheService(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
@@ -208,7 +208,7 @@ func inTransaction(db *sql.DB) message.HandlerMiddleware {
 	}
 }
 
-func TestRecipe_for_fx_adds_the_inbox_between_Retry_and_the_transaction_of_the_service(t *testing.T) {
+func TestRecipeForFxAddsTheInboxBetweenRetryAndTheTransactionOfTheService(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
@@ -224,7 +224,7 @@ func TestRecipe_for_fx_adds_the_inbox_between_Retry_and_the_transaction_of_the_s
 	require.Equal(t, "charges after a failed attempt and its retry", countCharges(t, s.db), 1)
 }
 
-func TestRecipe_for_fx_stops_with_the_router(t *testing.T) {
+func TestRecipeForFxStopsWithTheRouter(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
@@ -257,7 +257,7 @@ func (c *Charges) Add(ctx context.Context, reference string) error {
 	})
 }
 
-func TestRecipe_for_a_pgx_pool(t *testing.T) {
+func TestRecipeForAPgxPool(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {

@@ -16,7 +16,7 @@ import (
 const top = "../../.."
 
 //nolint:paralleltest // strangers share the module cache, and clean it up
-func TestStrangers_can_use_main_from_a_git_URL(t *testing.T) {
+func TestStrangersCanUseMainFromAGitURL(t *testing.T) {
 	repository := cloneHead(t)
 
 	s := newStranger(t, repository, "main")
@@ -26,7 +26,7 @@ func TestStrangers_can_use_main_from_a_git_URL(t *testing.T) {
 }
 
 //nolint:paralleltest // strangers share the module cache, and clean it up
-func TestStrangers_can_use_a_release(t *testing.T) {
+func TestStrangersCanUseARelease(t *testing.T) {
 	repository := cloneHead(t)
 	version := fmt.Sprintf("v0.0.0-test.%d", time.Now().UnixNano()) // no real release in the module cache has it
 
@@ -49,7 +49,7 @@ func TestStrangers_can_use_a_release(t *testing.T) {
 	require.Equal(t, "folder of the core in the workspace", found, repository+"\n")
 }
 
-func TestPins_follow_the_code_that_users_compile(t *testing.T) {
+func TestPinsFollowTheCodeThatUsersCompile(t *testing.T) {
 	t.Parallel()
 
 	repository := cloneHead(t)
