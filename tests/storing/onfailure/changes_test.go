@@ -1,6 +1,7 @@
 package onfailure_test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -96,8 +97,15 @@ func TestARetryBesideANewMessage(t *testing.T) {
 			})
 			require.Await(t, "the retry", retrying)
 
-			p.DeliverIDs(t, "c1")
-			require.Eventually(t, "the warnings", func() bool { return s.warningsNamed("concurrent-calls") == test.warnings })
+			// The subscription counts the retry in another goroutine, which may start only after a new message has ended.
+			delivered := 0
+
+			require.Eventually(t, "the warnings", func() bool {
+				delivered++
+				p.DeliverIDs(t, "c"+strconv.Itoa(delivered))
+
+				return s.warningsNamed("concurrent-calls") == test.warnings
+			})
 		})
 	}
 }
