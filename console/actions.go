@@ -65,6 +65,7 @@ const (
 	erased    = "erased"
 )
 
+// decision changes the events with these keys, and returns how many it has changed.
 type decision func(c *console, r *http.Request, keys ...inbox.Key) (int64, error)
 
 func requeue(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
@@ -156,13 +157,13 @@ func cancelOrErase(done string, do decision) action {
 	}
 }
 
-// eventURLAfterAction returns the URL of an event's page that reports an action and follows its outcome.
+// eventURLAfterAction returns the URL of an event's page that reports an action and reloads until the outcome is known.
 func eventURLAfterAction(key inbox.Key, done string, n int64) string {
 	return fmt.Sprintf("event?id=%s&%s=%d&follow=%d", key, done, n, maxReloads)
 }
 
-// checkUnchanged returns an error if a dead letter has failed again after its page was made, perhaps for another
-// reason, or in publishing its outputs.
+// checkUnchanged returns an error if a dead letter has failed again since the user's page was rendered, either in its
+// handler or in publishing its outputs. until is the DeadAt that the page showed.
 func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.Time) error {
 	if until.IsZero() { // the event was not a dead letter when its page was made
 		return nil
@@ -185,8 +186,9 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 	return nil
 }
 
-// keysOfGroup returns at most the dead letters that the group's page has counted. The user has seen neither older nor
-// newer dead letters, and a newer dead letter may be a requeued event that has failed again.
+// keysOfGroup returns the keys of the group that the form names, limited to the dead letters that the page has counted.
+// The user has not seen older or newer dead letters, and a newer dead letter may be a requeued event that has failed
+// again.
 func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	id := r.PostFormValue("group")
 	since := parseUnixMicro(r.PostFormValue("since"))

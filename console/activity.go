@@ -82,8 +82,8 @@ func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	return a
 }
 
-// recentRate returns the mean per minute of the last values. The last minute has lasted for elapsed, by a clock that
-// may differ from the database's clock.
+// recentRate returns the mean per minute over the last rateMinutes complete minutes and the current minute. elapsed is
+// how much of the current minute has passed; it is clamped, because the local clock may differ from the database's.
 func recentRate(values []int64, elapsed time.Duration) float64 {
 	recent := series{Values: values[len(values)-rateMinutes-1:]}
 

@@ -19,7 +19,7 @@ type selection struct {
 	// Until is the latest DeadAt of the selected events, in Unix microseconds. It is 0 unless the action needs dead
 	// letters.
 	Until int64
-	Query string // of the search, to which the browser returns
+	Query string // the query string of the search to which the browser returns
 }
 
 func (p searchPage) selectMatches(condition func(m inbox.Match) bool) *selection {
@@ -84,8 +84,8 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 	return "search?" + query.Encode(), err
 }
 
-// keysOfSelection returns the keys in a form. With until, it leaves out the events that are no longer dead, or have
-// failed again.
+// keysOfSelection returns the keys in a form. Unless until is zero, it leaves out the events that are no longer dead,
+// or have failed again.
 func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
 		key, ok := parseKey(text)

@@ -19,7 +19,7 @@ const (
 
 // series has a value for each minute, the oldest first.
 type series struct {
-	Name   string // in the legend
+	Name   string // the label in the legend
 	Class  string // selects the colour
 	Values []int64
 }
@@ -122,7 +122,7 @@ func newLineChart(s series, measured []bool) *chart {
 		x := i*columnWidth + columnWidth/2
 		y := chartHeight - c.heightOf(n)
 		if afterGap {
-			fmt.Fprintf(&path, "M%d %.1f", x, y) // the empty line that follows shows a single measurement as a dot
+			fmt.Fprintf(&path, "M%d %.1f", x, y) // the zero-length line that follows draws a lone point as a dot
 		}
 
 		fmt.Fprintf(&path, "L%d %.1f", x, y)
@@ -161,7 +161,8 @@ func (c chart) heightOf(n int64) float64 {
 	return max(leastHeight, float64(n)*chartHeight/float64(c.Ticks[0]))
 }
 
-// ticksFor divides an axis that reaches most into up to four steps of 1, 2 or 5 times a power of ten.
+// ticksFor returns the labels of an axis that covers 0 to most, the highest first. The axis has up to four steps, whose
+// size is 1, 2 or 5 times a power of ten.
 func ticksFor(most int64) (ticks []int64) {
 	const maxSteps = 4
 

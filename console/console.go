@@ -146,7 +146,7 @@ var files embed.FS
 
 var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "templates/*.html"))
 
-// styleName changes with the stylesheet, so that browsers can keep it.
+// styleName changes with the stylesheet, so that browsers can cache it for ever.
 var styleName = fmt.Sprintf("style.css?%08x", crc32.ChecksumIEEE(style))
 
 func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -70,7 +70,7 @@ func (c *console) retrying(ctx context.Context, consumer string) ([]inbox.Entry,
 }
 
 // changeConsumer returns an action on the consumer in the form. It leads back to the overview, or to the consumer's
-// page if the form is there.
+// page if the form was submitted from there.
 func changeConsumer(do func(c *console, r *http.Request, consumer string) error) action {
 	return func(c *console, r *http.Request) (string, error) {
 		consumer := r.PostFormValue("consumer")

@@ -74,6 +74,7 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 		reading  sync.WaitGroup
 	)
 
+	// The ledger's rates are only needed for consumers whose heartbeats have counted nothing.
 	if name == "" || outcomesOf(s.minutes[name]).IsZero() {
 		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}
@@ -140,7 +141,7 @@ func (s survey) consumer(name string) consumer {
 type consumersPage struct {
 	Consumers []consumer
 	Alarms    []consumer          // the consumers that have an alarm or a notice
-	Failing   []inbox.UpkeepStats // duties of the upkeep
+	Failing   []inbox.UpkeepStats // the upkeep's duties whose last pass has failed
 	Live      bool                // the page reloads periodically
 
 	// Judged counts the consumers that should be working, and whose state is known.

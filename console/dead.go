@@ -22,7 +22,7 @@ const maxListed = 100
 type deadPage struct {
 	Read   int64 // the number of dead letters that were read
 	Before int64 // the latest DeadAt that the page covers, in Unix microseconds; 0: now
-	Older  int64 // Before of the next page; 0: there is none
+	Older  int64 // the value of Before for the next page, or 0 on the last page
 
 	Groups []*deadGroup
 	Group  *deadGroup // the chosen group, or nil
@@ -34,7 +34,7 @@ type deadGroup struct {
 	First, Last time.Time // the earliest and the latest DeadAt in the group
 	Until       int64     // Last in Unix microseconds, for forms
 	Rejected    bool      // all of the group's dead letters were rejected
-	Blocking    int64     // dead letters that block their ordering key
+	Blocking    int64     // the number of dead letters that block their ordering key
 	Entries     []inbox.Entry
 }
 

@@ -16,7 +16,7 @@ import (
 type editPage struct {
 	inbox.Entry
 	Text     string
-	Reason   string // as submitted with a Text that was refused
+	Reason   string // the reason that the user entered for a refused edit
 	Indented bool   // Text is compact JSON that was indented
 	Obstacle string // why a browser cannot edit the payload
 

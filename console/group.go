@@ -25,6 +25,7 @@ func (g group) ID() string {
 	return hex.EncodeToString(hash[:8])
 }
 
+// gap replaces the variable parts of an error.
 const gap = "…"
 
 var (
@@ -32,7 +33,7 @@ var (
 	leadingUUID = regexp.MustCompile(`^[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`)
 	// nameWithNumber matches names such as x509, sha256, int64 and s3.
 	nameWithNumber = regexp.MustCompile(`^\pL{1,5}\d{1,3}$`)
-	// joinedGaps matches the rest of ids, times and addresses that have several parts.
+	// joinedGaps matches a series of gaps, which remains of an id, time or address with several parts.
 	joinedGaps = regexp.MustCompile(gap + `(?:[-_.:/+ ]+` + gap + `)+`)
 
 	codeLabels = []string{"status", "code", "http", "sqlstate", "error", "errno"}

@@ -13,7 +13,7 @@ type historyItem struct {
 	inbox.HistoryRecord
 	Repeated bool // the previous record has the same error
 
-	By, Reason string // of an edit
+	By, Reason string // who edited the payload, and why
 }
 
 // Title names the attempt or the operator's action.

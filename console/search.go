@@ -17,7 +17,7 @@ import (
 type searchPage struct {
 	inbox.MessageQuery
 	Matches []inbox.Match
-	Next    string // the cursor for the rows that were not searched, or ""
+	Next    string // the cursor at which the search continues, or "" at the end
 
 	Failing []inbox.FailingEvent // the matches that only the heartbeats know
 }

@@ -18,6 +18,7 @@ import (
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
 	"rate": rate, "tone": tone, "sentence": sentence, "readable": readable, "kept": whyKept,
+	// single lets one event use the forms of a group of dead letters. Its Count of 0 tells the two apart.
 	"single": func(l eventDetails) any {
 		return struct {
 			Key          inbox.Key
@@ -91,7 +92,7 @@ func number(n int64) string {
 
 // rate formats events per minute, with a decimal only for a low rate.
 func rate(perMinute float64) string {
-	if perMinute > 0 && perMinute < 9.95 {
+	if perMinute > 0 && perMinute < 9.95 { // a higher rate would be printed as 10.0
 		return strconv.FormatFloat(perMinute, 'f', 1, 64)
 	}
 

@@ -94,8 +94,8 @@ func newCounters(c config) counters {
 }
 
 // startAtZero exports the counters of a consumer as 0, because Prometheus sees no increase when a counter first appears
-// as 1. Most consumers never have a collision, so that counter costs no series before the first; its alert allows for
-// this.
+// as 1. Most consumers never have a collision, so the collision counter is exported only after the first collision; its
+// alert allows for this.
 func (c *counters) startAtZero(consumer string) {
 	vecs := []*prometheus.CounterVec{c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost}
 	for _, vec := range vecs {

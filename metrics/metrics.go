@@ -40,7 +40,8 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 	m.gauges.label = m.labels.of
 	m.gauges.states.startCounters = m.counters.startAtZero
 
-	// The gauges find the consumers whose counters start at zero in the same scrape.
+	// The gauges are collected before the counters, because they discover consumers whose counters should appear as 0
+	// in the same scrape.
 	all := []prometheus.Collector{append(inOrder{m.gauges}, m.counters.all()...), m.subscribers}
 	for i, collector := range all {
 		if err := registerer.Register(collector); err != nil {

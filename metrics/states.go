@@ -13,7 +13,8 @@ import (
 type states struct {
 	state, scalesToZero *prometheus.Desc
 
-	// Health also lists other services' consumers, which must not use up the labels of this process's events.
+	// labels has its own limit, because Health also lists other services' consumers, which must not use up the labels
+	// of this process's events.
 	labels        consumerLabels
 	startCounters func(label string)
 }

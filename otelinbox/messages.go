@@ -25,7 +25,7 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		ctx, span := t.startSpan(msg, "process", topic, trace.SpanKindConsumer,
 			semconv.MessagingOperationTypeProcess,
 			semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))
-		err = panicked{}
+		err = panicked{} // overwritten if the handler returns
 
 		msg.SetContext(bridge.WithKeptDecorator(ctx, func(kept *message.Message) { t.inject(kept.Context(), kept) }))
 		bridge.SetHandlerContext(original, ctx)

@@ -30,7 +30,7 @@ func (t *Telemetry) traceStep(s inbox.Step) {
 	_, span := t.tracer.Start(ctx, string(s.Name), opts...)
 	err := s.Err
 
-	if errors.Is(err, inbox.ErrSkip) {
+	if errors.Is(err, inbox.ErrSkip) { // skipping an event is not a failure
 		err = nil
 	}
 
@@ -54,7 +54,7 @@ func stepAttributes(s inbox.Step) []attribute.KeyValue {
 		attributes = append(attributes, semconv.MessagingOperationTypeProcess)
 	case inbox.StepComplete:
 		attributes = append(attributes, semconv.MessagingOperationTypeSettle)
-	case inbox.StepClaim, inbox.StepCommit: // have no such type
+	case inbox.StepClaim, inbox.StepCommit: // the conventions have no operation type for these steps
 	}
 
 	return attributes

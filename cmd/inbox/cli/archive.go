@@ -141,6 +141,7 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 				found = true
 
 				page = append(page, withoutPayload(e))
+				// JSON is printed at once. Table rows are collected first, so that their columns line up.
 				if a.flags.json || len(page) == 200 {
 					if err := a.printList(page); err != nil {
 						return err
@@ -176,7 +177,8 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 	return c
 }
 
-// searchInAnyCase repeats a search for a UUID in another case, as long as nothing is found.
+// searchInAnyCase searches for the id as it was given. If the id is a UUID and nothing is found, it tries the id in
+// lower case and then in upper case.
 func searchInAnyCase(ctx context.Context, store *archive.Archive, q archive.Query) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		for _, id := range bridge.Spellings(q.ID) {

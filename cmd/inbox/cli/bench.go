@@ -104,6 +104,7 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 
 	for round := range rounds {
 		for i := range contestants {
+			// Each round starts with another contestant, so that the order favours none of them.
 			c := (i + round) % len(contestants)
 
 			rate, err := contestants[c].rate(ctx, duration, flight)
@@ -123,11 +124,13 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 	return a.printRates(contestants, rates)
 }
 
+// contestant is one of the kinds of transaction that the benchmark compares.
 type contestant struct {
 	name string
 	do   func(ctx context.Context) error
 }
 
+// rate repeats c.do for the duration, and returns the calls per second. flight is the number of concurrent calls.
 func (c contestant) rate(ctx context.Context, duration time.Duration, flight int) (float64, error) {
 	var (
 		all  sync.WaitGroup

@@ -29,7 +29,7 @@ func Run(
 	defer a.close()
 
 	root := a.root()
-	root.SetArgs(append([]string{}, args...)) // for nil, cobra reads os.Args
+	root.SetArgs(append([]string{}, args...)) // never nil, which would make cobra read os.Args
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 

@@ -11,15 +11,15 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// confirmPurge asks on a terminal, and warns elsewhere, before a purge deletes records that still protect against
-// redeliveries.
+// confirmPurge warns if a purge would delete records that still protect against redeliveries. On a terminal, it also
+// asks for confirmation unless --yes was given.
 func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
 	stats, err := ib.Stats(ctx)
 	if err != nil {
 		return err
 	}
 
-	safeAge := day // for services that have recorded no retention
+	safeAge := day // the default if no service has recorded a retention
 	limit := "a day"
 	if stats.RecordedRetention > 0 {
 		safeAge = stats.RecordedRetention

@@ -136,7 +136,7 @@ func (a *app) connectTo(
 	return db, ib, nil
 }
 
-// isMySQL recognises URLs, and the DSNs of the driver, which have the network before the address.
+// isMySQL reports whether dsn is a MySQL or MariaDB URL, or has the driver's own syntax, such as user@tcp(host)/shop.
 func isMySQL(dsn string) bool {
 	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") ||
 		strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
@@ -150,7 +150,7 @@ func mysqlConfig(dsn string) (*mysql.Config, error) {
 	if scheme, _, _ := strings.Cut(dsn, ":"); scheme == "mysql" || scheme == "mariadb" {
 		u, err := url.Parse(dsn)
 		if err != nil {
-			return nil, errors.New("unreadable URL") // the error has the password
+			return nil, errors.New("unreadable URL") // err would reveal the password
 		}
 
 		password, _ := u.User.Password()
@@ -187,7 +187,7 @@ func withBusyTimeout(dsn string) string {
 	return dsn + separator + "_pragma=busy_timeout(10000)"
 }
 
-// open is connect for commands that need the tables of this version.
+// open connects to the inbox that the flags name, and fails unless its tables have the version that this program needs.
 func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
 	ib, err := a.connect(ctx, opts...)
 	if err != nil {

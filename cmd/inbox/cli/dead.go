@@ -50,7 +50,7 @@ func (a *app) dead() *cobra.Command {
 				}
 			}
 
-			defer a.warnOfOtherCase(&f) // below the table, where it stays visible
+			defer a.warnOfOtherCase(&f) // print the warning below the table, where it stays visible
 
 			if found == 0 {
 				return answerNo("no dead letter matches")

@@ -14,11 +14,11 @@ import (
 
 // decision is a change that a command applies to events.
 type decision struct {
-	verb, done string
+	verb, done string // the command and its past participle, such as "requeue" and "requeued"
 	noun       string // what the output calls a matching event, such as "dead letter"
 	state      inbox.State
 	kind       inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
-	hint       string               // follows the message that nothing was changed
+	hint       string               // advice that is appended when events were not changed
 
 	unpublished bool // the decision also applies to named events whose messages wait to be published
 }
@@ -46,8 +46,8 @@ var (
 
 func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
 
-// apply returns the number of events that a decision has changed. Only decisions that give events up record their
-// author.
+// apply applies a decision to events, and returns how many it has changed. Only decisions that give events up record
+// their author.
 func (a *app) apply(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) (int64, error) {
 	if d.kind == "" {
 		return ib.Requeue(ctx, keysOf(events)...)
@@ -306,7 +306,7 @@ func inBatches(
 	return apply(batch)
 }
 
-// count returns the number of events, up to a positive limit, and the time of the newest dead letter among them.
+// count returns the number of events, and the latest DeadAt among them. If limit is positive, it stops at that number.
 func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
 	for e, err := range events {
 		if err != nil {

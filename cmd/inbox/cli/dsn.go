@@ -14,7 +14,7 @@ var (
 	sqliteFile   = regexp.MustCompile(`^(file:|[^=:@?]+\.(db|sqlite3?)(\?|$))`)
 	sqliteScheme = regexp.MustCompile(`^sqlite3?:(//)?`)
 	pgxScheme    = regexp.MustCompile(`^pgx[45]?://`)
-	mysqlScheme  = regexp.MustCompile(`^mysql://(.*@(tcp|unix)\()`) // before a DSN in the driver's syntax
+	mysqlScheme  = regexp.MustCompile(`^mysql://(.*@(tcp|unix)\()`) // a scheme before a DSN in the driver's syntax
 )
 
 // normalizeDSN converts a DSN from a service's configuration, an env file or a migration tool to a form that connectTo
@@ -46,8 +46,8 @@ var clientParameter = regexp.MustCompile(
 		`keepalives\w*|` +
 		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
 
-// withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another
-// PostgreSQL client.
+// withoutClientParameters removes the parameters of other PostgreSQL clients from a DSN. It registers the resulting
+// configuration with pgx, and returns the name to pass to sql.Open.
 func withoutClientParameters(dsn string) string {
 	config, err := pgx.ParseConfig(dsn)
 	if err != nil {

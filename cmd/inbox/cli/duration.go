@@ -86,6 +86,7 @@ func parseDuration(text string) (time.Duration, error) {
 
 func parseUnit(name string) (time.Duration, error) {
 	lower := strings.ToLower(name)
+	// A capital M may mean months, so it must not be read as minutes.
 	if name == "M" || strings.HasPrefix(lower, "mo") || strings.HasPrefix(lower, "y") {
 		return 0, errors.New("months and years vary in length: use days, such as 30d or 365d")
 	}

@@ -164,6 +164,7 @@ func checkEncoding(original, edited []byte) error {
 		return nil
 	case !utf8.Valid(edited):
 		return errors.New("the edited payload is no longer valid UTF-8")
+	// Line endings do not change the meaning of JSON.
 	case before != "" && after != "" && before != after && !json.Valid(original):
 		return fmt.Errorf("the payload's line endings have changed from %s to %s", before, after)
 	default:

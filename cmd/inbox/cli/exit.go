@@ -14,10 +14,10 @@ import (
 // Exit codes. Scripts and probes rely on them.
 const (
 	exitOK          = 0
-	exitNo          = 1 // a check failed, nothing was found, or --yes is missing
-	exitUsage       = 2 // an unknown command, or an invalid flag or value; nothing was done
-	exitFailed      = 3 // the database or the bucket failed, or the tables have another version
-	exitInterrupted = 130
+	exitNo          = 1   // a check failed, nothing was found, or --yes is missing
+	exitUsage       = 2   // an unknown command, or an invalid flag or value; nothing was done
+	exitFailed      = 3   // the database or the bucket failed, or the tables have another version
+	exitInterrupted = 130 // 128 + SIGINT, as in shells
 )
 
 const exitHelp = `Exit codes: 0 success; 1 a check failed, nothing was found, or --yes is missing;
@@ -33,12 +33,12 @@ type no struct{ error }
 
 func answerNo(format string, args ...any) error { return no{fmt.Errorf(format, args...)} }
 
-// partlyDone is an error that says what is left to do, which people must see even if they have interrupted the command.
+// partlyDone marks an error that says what is left to do. It is shown even if the user has interrupted the command.
 type partlyDone struct{ error }
 
 // classify returns the exit code for a command's result, and the error that the user sees.
 func (a *app) classify(ctx context.Context, command string, err error) (code int, shown error) {
-	var ofFile *fs.PathError // as opposed to an error of a connection
+	var ofFile *fs.PathError // tells a closed output pipe from a broken database connection
 
 	switch {
 	case err == nil:

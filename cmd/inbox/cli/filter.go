@@ -21,7 +21,7 @@ type filter struct {
 	olderThan, newerThan time.Duration
 	blocking, ignoreCase bool
 
-	otherCase int64 // events that the last listing skipped only because of their error's case
+	otherCase int64 // counts the events that the last listing skipped, but --ignore-case would match
 }
 
 // addTo adds the flags that apply to a state.

@@ -41,6 +41,7 @@ func (a *app) forget() *cobra.Command {
 				return err
 			case len(found) == 0:
 				return answerNo("%s", notFound(args[0], w, false, nil))
+			// Forgetting the event would also delete its stored message.
 			case found[0].Message != nil:
 				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, "+
 					"retry, cancel or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)

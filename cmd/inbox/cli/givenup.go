@@ -46,8 +46,8 @@ resolutions and step results, so it may take long.`,
 	return c
 }
 
-// latestGivenUp reads all matches, because no index orders them by the time of their resolutions. A limit of 0 keeps
-// all.
+// latestGivenUp returns up to limit events that were given up, the latest first, or all of them if limit is 0. It has
+// to read every match, because no index orders events by the time of their resolution.
 func latestGivenUp(
 	ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, limit int,
 ) (latest []inbox.Entry, more bool, err error) {
@@ -62,6 +62,7 @@ func latestGivenUp(
 
 	err = searchAll(ctx, ib, q, func(m inbox.Match) {
 		latest = append(latest, m.Entry)
+		// Trimming at about twice the limit bounds the memory without sorting after every match.
 		if limit > 0 && len(latest)/2 > limit {
 			trim()
 		}

@@ -119,8 +119,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	b.WriteString("\n")
 }
 
-// healthFindings returns a finding of inbox doctor for each consumer that needs attention. Inbox.Check lacks them,
-// because a service calls it when it starts, before its own heartbeat has reported its consumers.
+// healthFindings returns a finding of inbox doctor for each consumer that needs attention. Inbox.Check does not report
+// these findings, because a service calls Check when it starts, before its own heartbeat has reported its consumers.
 func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 	for _, c := range h.Consumers {
 		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"

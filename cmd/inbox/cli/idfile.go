@@ -27,7 +27,7 @@ const (
 // idReader reads the ids in one plain list, CSV file or JSON file.
 type idReader struct {
 	findColumn func(header []string) (int, error) // returns -1 if no column has the ids
-	selects    func(cells []string) (bool, error) // optional
+	selects    func(cells []string) (bool, error) // reports whether to use a row; may be nil
 	add        func(id string) error
 	noHeader   error // if not nil, the error for a file without a header
 
@@ -79,17 +79,17 @@ func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
 	r := csv.NewReader(text)
 	r.Comma = delimiter
-	r.FieldsPerRecord = -1
-	r.TrimLeadingSpace = delimiter != '\t'
+	r.FieldsPerRecord = -1                 // checkRow checks the number of cells
+	r.TrimLeadingSpace = delimiter != '\t' // trimming tabs would swallow empty cells
 
 	return r
 }
 
-// idColumn matches the folded names that a column of event ids usually has.
+// idColumn matches the usual names of a column of event ids, after [bridge.FoldName] has normalized them.
 var idColumn = regexp.MustCompile(`^(event|message|msg)?(id|uuid|guid)$`)
 
-// mayBeRowID reports whether a column may be the table's own key: "id" beside any column, or "uuid" beside another id
-// or key.
+// mayBeRowID reports whether a column may hold the exported table's own primary key instead of event ids. That applies
+// to "id" if there is any other named column, and to "uuid" or "guid" if another column's name ends in "id" or "key".
 func mayBeRowID(header []string, column int) bool {
 	name := bridge.FoldName(header[column])
 
@@ -107,7 +107,8 @@ func mayBeRowID(header []string, column int) bool {
 	})
 }
 
-// findIDColumn returns the index of the column with this name, or with a usual name if name is empty, or else -1.
+// findIDColumn returns the index of the column with this name, or -1. If name is empty, it looks for the names in
+// idColumn. It fails if the choice is ambiguous.
 func findIDColumn(header []string, name string) (int, error) {
 	isID := func(cell string) bool {
 		if name == "" {
@@ -128,7 +129,8 @@ func findIDColumn(header []string, name string) (int, error) {
 
 func sameName(a, b string) bool { return bridge.FoldName(a) == bridge.FoldName(b) }
 
-// findHeader returns the number of the line that names the ids' column, or 0 for a plain list.
+// findHeader looks for the line that names the id column, and returns its number and its delimiter. The number is 0 for
+// a plain list.
 func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
@@ -206,7 +208,7 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 	}
 }
 
-// frame matches a blank row, Excel's sep= line, and the rules and row counts that database clients print.
+// frame matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
 var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
 	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 

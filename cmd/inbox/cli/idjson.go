@@ -9,7 +9,8 @@ import (
 	"slices"
 )
 
-// jsonStart captures the bracket of an array. A brace alone may begin a GUID.
+// jsonStart matches the beginning of a JSON array or object, and captures the bracket of an array. A quote must follow
+// the brace of an object, because a GUID may also begin with a brace.
 var jsonStart = regexp.MustCompile(`^\s*(?:(\[)\s*[\[\]{"]|\{\s*")`)
 
 // readJSON reads an array or a stream of objects as rows.
@@ -72,7 +73,8 @@ func (r *idReader) readObject(objects *json.Decoder) error {
 	return r.readRow(cells)
 }
 
-// decodeFields keeps repeated names, which a map would drop, and all digits of numbers. A null is an empty cell.
+// decodeFields reads the next object, and returns its field names and values. Unlike decoding into a map, it keeps
+// repeated names and all digits of numbers. A null becomes an empty cell.
 func decodeFields(objects *json.Decoder) (names, cells []string, ok bool) {
 	if !nextIs(objects, '{') {
 		return nil, nil, false

@@ -80,7 +80,8 @@ WithEventTime must call Inbox.Import instead.`,
 	return c
 }
 
-// run copies the ids to a temporary file first. Bad input then imports nothing, and no query is open during the writes.
+// run imports the ids. It first copies them to a temporary file, the spool, so that invalid input imports nothing and
+// no query is open during the writes.
 func (im importer) run(ctx context.Context) error {
 	ib, err := im.open(ctx, inbox.WithLogger(watermill.NopLogger{})) // check prints the findings
 	if err != nil {
@@ -134,7 +135,7 @@ func (im importer) run(ctx context.Context) error {
 type importResult struct {
 	Read     int64    `json:"read"`
 	Imported int64    `json:"imported"`
-	Skipped  int64    `json:"skipped,omitempty"` // by --where
+	Skipped  int64    `json:"skipped,omitempty"` // the number of rows that --where has left out
 	Column   string   `json:"column,omitempty"`
 	First    []string `json:"first,omitempty"`
 }
@@ -176,7 +177,7 @@ func (im importer) collect(ctx context.Context, spool io.Writer) (in importResul
 	return in, lines.Flush()
 }
 
-// readFile returns the name of the ids' column, which is "" for a plain list.
+// readFile calls add for each selected id in the file. It returns the name of the id column, or "" for a plain list.
 func (im importer) readFile(add func(id string) error) (column string, err error) {
 	text := im.in
 
@@ -211,7 +212,8 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 	return r.header[r.column], nil
 }
 
-// check refuses mismatches unless forced, warns of the rest, and returns the first ids as they will be stored.
+// check compares the events with what the service has recorded. A mismatch is an error unless --force was given, and
+// all other findings are warnings. It returns the first ids as they will be stored.
 func (im importer) check(
 	ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error],
 ) (first []string, err error) {

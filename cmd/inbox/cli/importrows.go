@@ -18,7 +18,7 @@ type rowFilter struct {
 	column        string
 	where, ignore []string
 
-	skipped int64    // by --where
+	skipped int64    // the number of rows that --where has left out
 	values  []string // the first values that --where has skipped
 	similar string   // a skipped value that differs from the wanted value only in case or punctuation
 	unnamed []string // the other columns that no flag names
@@ -70,11 +70,12 @@ func (f *rowFilter) skip(value, wanted string) {
 }
 
 var (
-	// timeColumn matches the folded names of the times that every finished event has, unlike failed_at.
+	// timeColumn matches the normalized names of timestamps that every finished event has, such as processed_at but not
+	// failed_at.
 	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|` +
 		`inserted|updated|occurred|seen|)` +
 		`(at|on|date|time|datetime|timestamp|ts|)(utc)?$`)
-	// A date in any spelling has four digits. The years 0, 1 and 1970 stand for "never".
+	// A date in any format has at least four digits. The years 0, 1 and 1970 stand for "never".
 	date  = regexp.MustCompile(`(\d.*){4}`)
 	never = regexp.MustCompile(`^(\w{1,3}[-/., ]+){0,3}(0000|0001|1970)`)
 )
@@ -89,6 +90,7 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 		ignored := slices.ContainsFunc(f.ignore, func(other string) bool { return sameName(other, label) })
 
 		switch {
+		// A column needs no decision if a flag covers it, if it holds the ids, or if it is unnamed and empty.
 		case ignored || slices.Contains(decided, i) || (name == "" && cells[i] == ""):
 		case f.column == "" && len(f.where) == 0 && !isPlainTime(name, cells[i]):
 			others = append(others, label)
@@ -107,6 +109,8 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 		others, header[decided[0]])
 }
 
+// isPlainTime reports whether a cell holds a real date in a column such as processed_at, so that it cannot mark an
+// unfinished event.
 func isPlainTime(column, value string) bool {
 	return column != "" && timeColumn.MatchString(bridge.FoldName(column)) && date.MatchString(value) &&
 		!never.MatchString(value)

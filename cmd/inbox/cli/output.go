@@ -84,7 +84,7 @@ func printRows[T any](a *app, head string, items []T, objectOf func(T) any, rowO
 	return nil
 }
 
-// printEntryTable is printRows for entries, whose objects have no payloads.
+// printEntryTable prints entries as a table or, with --json, as objects without payloads.
 func (a *app) printEntryTable(head string, entries []inbox.Entry, rowOf func(inbox.Entry) []string) error {
 	return printRows(a, head, entries, func(e inbox.Entry) any { return entryOf(e, false) }, rowOf)
 }
@@ -110,7 +110,8 @@ func (a *app) width() int {
 	return 80
 }
 
-// formatTable returns rows under a header, or "" if there are no rows. Cells beyond the header go below their row.
+// formatTable returns rows under a header, or "" if there are no rows. If a row has more cells than the header, each
+// extra cell is printed on its own line below the row.
 func (a *app) formatTable(head string, rows [][]string) string {
 	if len(rows) == 0 {
 		return ""
@@ -147,8 +148,8 @@ func (a *app) formatTable(head string, rows [][]string) string {
 	return b.String()
 }
 
-// indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped
-// error ends in its root cause. A pipe gets the whole line, for grep.
+// indent indents a line. On a terminal it also wraps the line, and cuts out the middle of a very long line, because an
+// error's root cause is at its end. In a pipe the line stays whole, for grep.
 func (a *app) indent(text string) string {
 	const (
 		margin     = "    "
@@ -242,7 +243,7 @@ type entry struct {
 	ReceivedAt  *time.Time        `json:"received_at"`
 	ProcessedAt *time.Time        `json:"processed_at"`
 	Attempts    int               `json:"attempts"`
-	Rejected    bool              `json:"rejected,omitempty"` // a dead letter that was not out of attempts
+	Rejected    bool              `json:"rejected,omitempty"` // the dead letter still had attempts left
 	LastError   string            `json:"last_error,omitempty"`
 	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
 	DeadAt      *time.Time        `json:"dead_at,omitempty"`
@@ -251,15 +252,15 @@ type entry struct {
 	MessageUUID string            `json:"message_uuid,omitempty"`
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Payload     []byte            `json:"payload,omitempty"`          // in base64
-	Original    []byte            `json:"original_payload,omitempty"` // before the first edit
+	Original    []byte            `json:"original_payload,omitempty"` // the payload before the first edit
 	Edits       []attribution     `json:"edits,omitempty"`
 	Revision    string            `json:"revision,omitempty"`
 	Blocking    bool              `json:"blocking,omitempty"`
 	OrderingKey string            `json:"ordering_key,omitempty"` // the key that this dead letter blocks
 	Behind      int64             `json:"behind,omitempty"`       // how many messages wait behind it
-	FoundIn     string            `json:"found_in,omitempty"`     // by inbox search
+	FoundIn     string            `json:"found_in,omitempty"`     // the part that inbox search has matched
 	History     []historyRecord   `json:"history,omitempty"`
-	Resolution  *resolution       `json:"resolution,omitempty"` // of a processed event that was not handled
+	Resolution  *resolution       `json:"resolution,omitempty"` // how the event was given up
 	Erasure     *resolution       `json:"erasure,omitempty"`
 	Unpublished *time.Time        `json:"unpublished_since,omitempty"`
 }
@@ -308,7 +309,8 @@ func entryOf(e inbox.Entry, payload bool) entry {
 	return j
 }
 
-// completeList adds to brief entries the facts that a list prints: the topics and UUIDs of JSON, and blocked keys.
+// completeList loads the details that entries read with Filter.Brief lack, but a list prints: topics and message UUIDs
+// for --json, and the ordering keys that dead letters block.
 func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox.Entry) error {
 	incomplete := make(map[inbox.Key]*inbox.Entry)
 

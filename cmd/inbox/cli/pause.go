@@ -132,7 +132,8 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 	return nil
 }
 
-// warnIfPauseIsIgnored covers a consumer that only some processes run with a subscriber, as during a rollout.
+// warnIfPauseIsIgnored warns if some processes run the consumer under the middleware alone and so keep running, as may
+// happen during a rollout.
 func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consumer string) {
 	health, err := ib.Health(ctx, 0)
 	if err == nil && healthOf(health, consumer).IgnoresPause {
@@ -148,7 +149,7 @@ func suggest(name string, known []string) (question string) {
 	for _, candidate := range known {
 		if distance := editDistance(typed, []rune(bridge.FoldName(candidate))); distance <= limit {
 			question = fmt.Sprintf("; did you mean %q?", candidate)
-			limit = distance - 1
+			limit = distance - 1 // only a closer name replaces this suggestion
 		}
 	}
 

@@ -48,6 +48,7 @@ func (p *progress) show(done int64, share float64) {
 		left = ", " + formatDuration(time.Duration(float64(took)*(1-share)/share)) + " left"
 	}
 
+	// The escape sequence erases the previous progress line.
 	fmt.Fprintf(p.app.err, "\r\x1b[K%d%s %s, %.0f/s%s", done, of, p.what, rate, left)
 }
 

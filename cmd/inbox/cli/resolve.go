@@ -152,13 +152,14 @@ func (a *app) resolve(
 // findCandidates returns the events for each name. Names that no index finds share one pass over the scope's states.
 func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []string) (map[string][]inbox.Entry, error) {
 	candidates := make(map[string][]inbox.Entry)
-	unindexed := make(map[string][]string) // by printable form, which the table stores
+	unindexed := make(map[string][]string) // names by their printable form, which the table stores
 
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		found, err := s.lookUpKey(ctx, ib, name)
 
 		switch {
-		case err != nil || len(found) > 0:
+		case err != nil || len(found) > 0: // no further lookup is needed
+		// An index finds an id that contains a time. Without states, there is no shorter listing to scan.
 		case isTimed(name) || s.states == nil:
 			found, err = collect(ib.Entries(ctx, inbox.Filter{EventID: name, Brief: true}))
 			found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return !hasID(e, name) })
@@ -214,7 +215,8 @@ func (s *scope) lookUpKey(ctx context.Context, ib *inbox.Inbox, name string) ([]
 	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys, WithoutPayloads: true}))
 }
 
-// hasID reports whether a brief entry has an id. Long ids can share a printable form, so their keys decide.
+// hasID reports whether an entry that was read with Filter.Brief has this id. Such an entry has only the printable form
+// of its id, which long ids can share, so the keys are compared too.
 func hasID(e inbox.Entry, id string) bool {
 	named := e.Event
 	named.ID = id
@@ -222,8 +224,8 @@ func hasID(e inbox.Entry, id string) bool {
 	return slices.Contains(bridge.Spellings(id), e.Event.ID) || inbox.KeyOf(named) == e.Key
 }
 
-// preferGivenCase drops an event whose UUID differs in case if its consumer and source also have the id as it was
-// given.
+// preferGivenCase prefers exact matches of id. It drops an event whose UUID differs in case if an event of the same
+// consumer and source matches exactly.
 func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 	return slices.DeleteFunc(slices.Clone(events), func(e inbox.Entry) bool {
 		return e.Event.ID != id && slices.ContainsFunc(events, func(other inbox.Entry) bool {

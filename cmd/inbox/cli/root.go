@@ -26,7 +26,7 @@ type app struct {
 
 	started bool    // a command is running, so errors are not about usage
 	creates bool    // the command may create a file for SQLite
-	db      *sql.DB // of the inbox that the flags name, once it is connected
+	db      *sql.DB // the database that the flags name; nil until connect is called
 	secrets []string
 	closers []io.Closer
 }

@@ -49,7 +49,8 @@ func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.
 		return nil, err
 	}
 
-	// ANSI_QUOTES lets users quote names in the same way on all databases. Vitess refuses that mode.
+	// ANSI_QUOTES lets users quote names in the same way on all databases. Vitess, which is recognised by its variable
+	// transaction_mode, refuses that mode.
 	isVitess := db.QueryRowContext(ctx, "SELECT @@transaction_mode").Scan(new(string)) == nil
 	if !isVitess {
 		if err := c.Apply(mysql.AddParam("sql_mode", "CONCAT(@@sql_mode, ',ANSI_QUOTES')")); err != nil {
@@ -64,7 +65,8 @@ func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.
 	return nil, nil
 }
 
-// findShardKeyType returns "" if the table has no shard key or cannot be read. The inbox reports the latter.
+// findShardKeyType returns the type of the table's shard key, "integer" or "text". It returns "" if the table has no
+// shard key or cannot be read; the inbox reports an unreadable table later.
 func findShardKeyType(ctx context.Context, db *sql.DB, table string) string {
 	name := strings.NewReplacer("`", "``", ".", "`.`").Replace(table)
 

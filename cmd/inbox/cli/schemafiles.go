@@ -22,8 +22,8 @@ var migrationFormats = map[string]migrationFormat{
 	"golang-migrate": {".up.sql", "", "\n%s;\n"},
 }
 
-// writeMigrationFiles adds the versions that the directory lacks after its last migration, and prints the new paths. It
-// never changes an existing file.
+// writeMigrationFiles writes a file for each version that the directory lacks, numbered after its last migration, and
+// prints the new paths. It never changes an existing file.
 func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersion) error {
 	format, ok := migrationFormats[tool]
 
@@ -56,7 +56,7 @@ func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersi
 		number++
 
 		path := filepath.Join(dir, fmt.Sprintf("%0*d_%s", existing.digits, number, name))
-		if err := os.WriteFile(path, text, 0o644); err != nil { // source files are readable
+		if err := os.WriteFile(path, text, 0o644); err != nil { // everyone may read source files
 			_ = os.Remove(path) // the next run would skip a partial file
 
 			return err
@@ -78,14 +78,14 @@ func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersi
 type migrationDir struct {
 	names  map[string]bool
 	last   uint64 // the highest number
-	digits int    // of that number
+	digits int    // the width of that number, including leading zeros
 }
 
-// readMigrationDir creates the directory if it does not exist.
+// readMigrationDir reads the names and numbers of the migrations in a directory. It creates a missing directory.
 func readMigrationDir(path string) (migrationDir, error) {
 	dir := migrationDir{names: make(map[string]bool), digits: 5}
 
-	if err := os.MkdirAll(path, 0o755); err != nil { // source files are readable
+	if err := os.MkdirAll(path, 0o755); err != nil { // everyone may read source files
 		return dir, err
 	}
 

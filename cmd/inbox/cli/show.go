@@ -170,7 +170,8 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 	return entriesByKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
 }
 
-// keysInOtherCase returns the keys of an event whose id is a UUID in the other spellings of that id.
+// keysInOtherCase returns the keys that the event would have with its UUID in lower or upper case, except for the given
+// spelling. It returns nil if the id is not a UUID.
 func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 	for _, id := range bridge.Spellings(ev.ID)[1:] {
 		ev.ID = id
@@ -180,7 +181,8 @@ func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 	return keys
 }
 
-// isTimed reports whether an event's id contains its time, see [inbox.KeyOf].
+// isTimed reports whether an event's id contains its time. The keys of all other ids have their highest bit set, see
+// [inbox.KeyOf].
 func isTimed(id string) bool { return inbox.KeyOf(inbox.Event{ID: id})[0] < 0x80 }
 
 func parseKey(text string) (inbox.Key, bool) {

@@ -16,7 +16,7 @@ import (
 type status struct {
 	Consumers       []consumerStatus `json:"consumers"`
 	Upkeep          []dutyStatus     `json:"upkeep"`
-	Paused          []string         `json:"paused"` // consumers
+	Paused          []string         `json:"paused"` // the names of the paused consumers
 	Partitions      int              `json:"partitions"`
 	OldestPartition *time.Time       `json:"oldest_partition_ends,omitempty"`
 	Bytes           int64            `json:"bytes"`
@@ -143,7 +143,7 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 	var b strings.Builder
 
 	if again && isTerminal(a.out) {
-		b.WriteString("\x1b[H\x1b[2J")
+		b.WriteString("\x1b[H\x1b[2J") // clear the screen
 	}
 
 	a.writeHealth(&b, health, activity)

@@ -13,13 +13,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// whyUnpublished explains an empty last error.
+// whyUnpublished returns the last error or, if there is none, explains why messages can wait without an error.
 func whyUnpublished(lastError string) string {
 	return cmp.Or(lastError, "no error: the process stopped before it published the messages or recorded the result; "+
 		"a redelivery, or Inbox.Plugin on the consumer's router, publishes them")
 }
 
-// describePoisonCopy names the dead letter of a copy for the poison topic. It returns "" for any other event.
+// describePoisonCopy returns "copy of dead letter KEY" if the event records a dead letter's copy for the poison topic,
+// and "" otherwise.
 func describePoisonCopy(ev inbox.Event) string {
 	key := bridge.DeadLetterOf(ev.Source, ev.ID)
 	if key == "" {

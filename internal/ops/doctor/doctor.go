@@ -23,7 +23,7 @@ type Finding = store.SchemaRisk
 type Doctor struct {
 	DB          *store.DB
 	Diagnostics store.Diagnostics
-	Retention   time.Duration // of this process; other processes may have another
+	Retention   time.Duration // this process's retention; other processes may differ
 }
 
 // Check runs all checks. If a check fails, it returns the error with the findings of the other checks.
@@ -204,10 +204,11 @@ const (
 	purgeSilence = 90 * 24 * time.Hour
 )
 
+// errProbed makes the transaction of a successful probe roll back.
 var errProbed = errors.New("the probe has succeeded")
 
-// checkUpkeepAsService is checkUpkeep for a role that can handle events. If the role may not take the upkeep's lease,
-// it adds the missing grant to each finding's fix.
+// checkUpkeepAsService runs checkUpkeep, assuming that the service uses the current role. If that role may not take the
+// upkeep's lease, it adds the missing grant to each finding's fix.
 func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 	findings, err := d.checkUpkeep(ctx)
 	if err != nil || len(findings) == 0 {
@@ -257,7 +258,8 @@ func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
 	})
 }
 
-// judgeUpkeep goes by the recorded passes, because the upkeep may run in another process with other options.
+// judgeUpkeep reports failing duties, a missing retention and a stopped upkeep. It relies on the passes recorded in the
+// database, because the upkeep may run in another process with other options.
 func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (findings []Finding) {
 	running := false
 

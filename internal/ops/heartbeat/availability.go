@@ -13,16 +13,16 @@ import (
 
 // Availability is the evidence from which Inbox.Health judges a consumer.
 type Availability struct {
-	Ready, Unready, Ended    []Run      // its processes; the process that ended last comes first
-	LastSuccess, LastFailure store.Time // in any of them
+	Ready, Unready, Ended    []Run      // the consumer's processes; Ended has the latest end first
+	LastSuccess, LastFailure store.Time // the latest times across these processes
 	Mark                     Mark
-	// Unnamed reports a placeholder for a program's handlers under the middleware, none of which has reported a message
-	// yet.
+	// Unnamed reports that the consumer is only a placeholder for a program's handlers under the middleware, none of
+	// which has reported a message yet.
 	Unnamed bool
 	// Middleware reports that the consumer has last run under the middleware alone.
 	Middleware bool
 
-	Restarts int        // the length of a restart loop, or 0
+	Restarts int        // the number of processes that have died in a restart loop, or 0
 	Since    store.Time // when that loop began, or else when a process was last ready
 }
 
@@ -31,12 +31,12 @@ type Run struct {
 	Process
 
 	State   ConsumerState
-	Assumed bool // see [Process.runOf]
+	Assumed bool // the process has not reported the consumer, but probably runs it; see [Process.runOf]
 }
 
 const (
-	// steadyAfter is the age at which a process without a success has shown that no waiting message kills it. Brokers
-	// redeliver the message of a dead process within a minute.
+	// steadyAfter is the age at which a process counts as steady even without a success: a message that crashes it
+	// would have arrived by then. Brokers redeliver the message of a dead process within a minute.
 	steadyAfter = 2 * time.Minute
 	// minRestarts is the number of short-lived processes in a row that make a restart loop.
 	minRestarts = 3
@@ -47,8 +47,8 @@ func (s Snapshot) Availability() map[string]Availability {
 	processes := s.Processes()
 	consumers := make(map[string]entry)
 
-	// A consumer of an earlier version has no entry. It counts until its program runs without it, or stops in an
-	// orderly way.
+	// Earlier versions of the library write no roster entries. A consumer without an entry is listed until its program
+	// runs without it, or stops in an orderly way.
 	for _, p := range slices.Backward(processes) {
 		if p.isCurrentAmong(processes) {
 			for name := range p.Consumers {
@@ -161,6 +161,7 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 	for _, r := range a.Ended {
 		if r.At >= since && !r.isSteady(r.State) {
 			restarts++
+			// The process may have lived for up to one interval after its last heartbeat.
 			longestLife = max(longestLife, r.age()+r.Interval)
 		}
 	}
@@ -206,8 +207,8 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	return r, r.Assumed
 }
 
-// hasOtherRoleThan reports whether p started beside a process that ran the consumer, and has a consumer which that
-// process certainly lacked.
+// hasOtherRoleThan reports whether p and other seem to be different roles of one program: p started while other was
+// running the consumer, and p has a consumer that other certainly lacked.
 func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
 	listIsComplete := other.ListsAll && !other.OnDemand
 	ranBeside := p.Started < other.Consumers[consumer].LastSuccess && between(other.Started, p.Started) < steadyAfter
@@ -227,7 +228,7 @@ func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
 
 // NotReady returns why the process cannot receive the consumer's messages, or "".
 func (s ConsumerState) NotReady() string {
-	if s.Unready == "" && s.Unsubscribed { // from an earlier version
+	if s.Unready == "" && s.Unsubscribed { // earlier versions set only Unsubscribed
 		return readiness.ErrEnded.Error()
 	}
 
@@ -243,7 +244,8 @@ func (b Beat) readyUntil(r Readiness) store.Time {
 	return r.LastReady
 }
 
-// isSteady reports whether the process has shown that it can run a consumer.
+// isSteady reports whether the process has shown that the consumer does not crash it: it has handled a message, has
+// stopped in an orderly way, or has lived for steadyAfter.
 func (b Beat) isSteady(c ConsumerState) bool {
 	return c.Succeeded > 0 || b.Stopped || b.age() >= steadyAfter
 }

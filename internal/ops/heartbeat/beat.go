@@ -50,7 +50,7 @@ type Beat struct {
 // Readiness says whether a subscription can receive messages. The zero value is ready.
 type Readiness struct {
 	Unready   string     `json:"unready,omitempty"`    // the subscriber's error
-	LastReady store.Time `json:"last_ready,omitempty"` // if Unready is set; 0: never in this process
+	LastReady store.Time `json:"last_ready,omitempty"` // set only with Unready; 0 if it was never ready
 }
 
 // readinessOf returns the state of a subscription whose subscriber has answered err.
@@ -71,7 +71,7 @@ type FailingEvent struct {
 
 	Failures   int64         `json:"failures"`
 	FailingFor time.Duration `json:"failing_for"`
-	Quiet      time.Duration `json:"quiet"` // from the last failure to the heartbeat
+	Quiet      time.Duration `json:"quiet"` // the time from the last failure to the heartbeat
 	LastError  string        `json:"last_error"`
 	Expected   bool          `json:"expected,omitempty"`
 }
@@ -81,7 +81,7 @@ type ConsumerState struct {
 	Counts
 	Readiness
 
-	Topic string `json:"topic,omitempty"` // of a subscription whose readiness is checked
+	Topic string `json:"topic,omitempty"` // the topic of the subscription whose readiness is checked
 
 	Subscribed   bool `json:"subscribed,omitempty"`
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
@@ -89,7 +89,7 @@ type ConsumerState struct {
 	LastSuccess  store.Time `json:"last_success,omitempty"`
 	LastFailure  store.Time `json:"last_failure,omitempty"`
 	FailingSince store.Time `json:"failing_since,omitempty"` // restarts after a pause between failures
-	FirstFailure store.Time `json:"first_failure,omitempty"` // since the last success, see also streak.go
+	FirstFailure store.Time `json:"first_failure,omitempty"` // the first since the last success; see streak.go
 
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
@@ -99,7 +99,7 @@ type ConsumerState struct {
 	StuckEventID string        `json:"stuck_event_id,omitempty"`
 	StuckError   string        `json:"stuck_error,omitempty"`
 
-	isOneStoredEvent bool // only its latest failure then counts as FirstFailure
+	isOneStoredEvent bool // one stored event has caused all failures, so FirstFailure follows LastFailure
 }
 
 // follow sets the state's times by comparing its counts with the previous heartbeat, so that handlers need not record
@@ -196,16 +196,17 @@ func hasEndedMinute(recent map[string]Series, now Minute) bool {
 	return false
 }
 
-// history is the document of a consumer. The document of the name sampledMinutes has a point for each minute in which
-// the backlog was measured.
+// history is the document with a consumer's last hour.
 type history struct {
 	Consumer string `json:"consumer"`
 	Series   Series `json:"minutes"`
 }
 
+// sampledMinutes is the consumer name of a special history, which has a point for each minute in which the backlog was
+// measured.
 const sampledMinutes = ""
 
-// The names of rows. They are stored data.
+// The names of rows. They are stored in the database, so they must not change.
 const (
 	rowPrefix     = "heartbeat "
 	beatPrefix    = rowPrefix + "of process "
@@ -226,10 +227,11 @@ type document interface {
 	Beat | history | entry | Mark
 }
 
-// rowSize is the size of the column on MySQL.
+// rowSize is the most text that one row can hold. The limit comes from the column's size on MySQL.
 const rowSize = 2000
 
-// encode returns the rows of a document: its JSON in ASCII, which every database encoding has, in numbered parts.
+// encode splits a document's JSON into numbered rows. It escapes all non-ASCII characters, so that any database
+// encoding can store the text.
 func encode[T document](name string, value T) (rows []store.Note) {
 	encoded, _ := json.Marshal(value) // strings and numbers cannot fail
 
@@ -256,8 +258,8 @@ type stored[T document] struct {
 	rows  []string
 }
 
-// decode returns the documents whose names have a prefix. A document that has shrunk is followed by parts of an earlier
-// version, which the decoder does not read.
+// decode returns the documents whose names have a prefix. If a document has shrunk, rows of its previous content remain
+// after it. They do no harm, because the decoder stops at the end of the first JSON value.
 func decode[T document](rows []store.Note, prefix string) (documents []stored[T]) {
 	parts := make(map[string][]store.Note)
 

@@ -42,8 +42,8 @@ type failure struct {
 	dueBy time.Time
 }
 
-// Note counts a failed attempt. While maxTracked other events keep failing, it ignores a new event: they have failed
-// for longer.
+// Note counts a failed attempt. While maxTracked other events keep failing, it ignores a new event, because the tracked
+// events have been failing for longer.
 func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 	now := time.Now()
 	text := identity.LastError(identity.Usable(cause))
@@ -77,7 +77,7 @@ func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 	f.watching.Store(true)
 }
 
-// makeRoom reports whether another event fits. If necessary, it drops the event that has been gone for longest.
+// makeRoom reports whether another event fits. If necessary, it drops the event whose redelivery is most overdue.
 func (f *Failures) makeRoom(now time.Time) bool {
 	if f.events == nil {
 		f.events = make(map[identity.Key]*failure)
@@ -148,7 +148,7 @@ func mostUrgent(events []FailingEvent, n int) []FailingEvent {
 			return e.FailingFor
 		}
 
-		return -1
+		return -1 // less urgent than any expected event
 	}
 
 	slices.SortFunc(events, func(a, b FailingEvent) int {

@@ -8,7 +8,7 @@ import (
 )
 
 // AddHandler counts a handler under the middleware, whose consumer gets its name from a message. The middleware calls
-// the functions before and after each message.
+// noteMessage before each message, and noteReturn after it.
 func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
 	t.Unnamed.Add(1)
 
@@ -46,10 +46,11 @@ func (t *Tracker) HandlerNames() (names []string) {
 	return names
 }
 
-// addQuietHandlers adds a consumer for each handler without a message, and reports whether no consumer is missing now.
+// addQuietHandlers adds a consumer for each quiet handler, which is a handler that has had no message yet. It reports
+// whether the list of consumers is complete now.
 //
-// A router does not tell which handlers have the middleware. So it adds none unless the middleware wraps as many quiet
-// handlers as the routers have, and each subscriber of the inbox has its handler's name.
+// A router does not tell which handlers have the middleware. So no consumer is added unless the middleware wraps as
+// many quiet handlers as the routers have, and each subscriber of the inbox has its handler's name.
 func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 	var quiet []string
 

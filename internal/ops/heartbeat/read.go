@@ -26,7 +26,8 @@ func Read(ctx context.Context, db *store.DB) (Snapshot, error) {
 	return store.Query(ctx, db, func(tx *store.Tx) (Snapshot, error) { return readSnapshot(ctx, db, tx) })
 }
 
-// readSnapshot reads the documents in one statement, so that counts which move between them are seen once.
+// readSnapshot reads the documents in one statement, so that counts which move from a heartbeat to a history are seen
+// exactly once.
 func readSnapshot(ctx context.Context, db *store.DB, tx *store.Tx) (s Snapshot, err error) {
 	rows, err := db.Upkeep.Notes(ctx, tx, rowPrefix)
 	if err != nil {
@@ -84,7 +85,7 @@ func (s Snapshot) Processes() []Process {
 		p.Silent = !p.Stopped && p.Silence > missedBeats*p.Interval
 
 		switch {
-		case p.ID == "":
+		case p.ID == "": // the document could not be decoded
 		case p.IsAlive():
 			alive = append(alive, p)
 		default:

@@ -19,9 +19,9 @@ type entry struct {
 	// message.
 	Middleware bool   `json:"middleware,omitempty"`
 	OnDemand   bool   `json:"on_demand,omitempty"` // see [Tracker]
-	Topic      string `json:"topic,omitempty"`     // if the subscription was announced, see package readiness
+	Topic      string `json:"topic,omitempty"`     // set if the subscription was announced (package readiness)
 
-	Started store.Time `json:"started"` // of the latest process that ran the consumer
+	Started store.Time `json:"started"` // the start of the latest process that ran the consumer
 	// Steady is a recent time at which a steady process was ready for the consumer, or else when the entry was added.
 	Steady store.Time `json:"steady"`
 
@@ -59,8 +59,8 @@ func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	return consumers
 }
 
-// maxEntries bounds the roster, since WithConsumer may invent names. Other consumers are judged while a process reports
-// them.
+// maxEntries bounds the roster, since WithConsumer may invent names. Consumers beyond the limit are judged only while a
+// process reports them.
 const maxEntries = 1000
 
 // addToRoster locks the consumers' documents, and returns the rows that add or renew their entries.
@@ -117,7 +117,7 @@ const Retired = "retired"
 // keepRetired is how long a retired consumer stays on the roster after its last process.
 const keepRetired = 7 * 24 * time.Hour
 
-// WriteMark replaces a consumer's mark, and dates it.
+// WriteMark replaces a consumer's mark, and sets its time from the database's clock.
 func WriteMark(ctx context.Context, db *store.DB, m Mark) error {
 	return db.Write(ctx, func(tx *store.Tx) (err error) {
 		err = lockDocuments(ctx, db, tx)

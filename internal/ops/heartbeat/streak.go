@@ -9,12 +9,13 @@ import (
 // streak is a consumer's series of failures without a success. It distinguishes the retries of one event from the
 // failures of the whole consumer.
 type streak struct {
-	eventID  string // of the last attempt that began before the first failure
-	attempts int64  // at that event
-	before   Counts
+	eventID  string // the event of the last attempt that began before the first failure
+	attempts int64  // the number of attempts at that event
+	before   Counts // the consumer's totals before the streak
 }
 
-// noteAttempt takes the consumer's totals at the beginning of an attempt.
+// noteAttempt records the beginning of an attempt, given the consumer's current totals. It starts a new streak unless
+// the consumer is failing.
 func (s *streak) noteAttempt(eventID string, totals Counts) {
 	isFailing := totals.Succeeded == s.before.Succeeded && totals.Failed > s.before.Failed
 	if !isFailing {
@@ -35,7 +36,7 @@ func (s ConsumerState) IsRetryingOneEvent() bool {
 }
 
 // endInterruptedStreaks restarts a consumer's streak if another process has had a success since this process's last
-// failure. Readers cannot do that: a heartbeat has only the first and the last failure. It reads the database only if
+// failure. Readers cannot do that: a heartbeat has only the first and the last failure. The database is read only if
 // failures resume after a pause.
 func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next Beat) error {
 	var resumed []string
@@ -50,7 +51,7 @@ func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next B
 		return nil
 	}
 
-	if err := tx.RequireAtomic(); err != nil { // the query has arguments
+	if err := tx.RequireAtomic(); err != nil { // a query with arguments needs a transaction, see DB.Autocommit
 		return err
 	}
 

@@ -33,7 +33,7 @@ const (
 // Tracker counts the work of one inbox's consumers. It is safe for concurrent use, and its zero value is ready.
 type Tracker struct {
 	mu        sync.Mutex
-	consumers atomic.Pointer[map[string]*Consumer] // replaced, never changed
+	consumers atomic.Pointer[map[string]*Consumer] // copied on write, so readers need no lock
 
 	// Unnamed counts the handlers under the middleware whose consumers may be missing, because they have had no
 	// message.
@@ -102,14 +102,14 @@ type Consumer struct {
 	Succeeded, Failed, Duplicates atomic.Int64
 	Failures                      Failures
 
-	isHandler bool // of a router with inbox.Plugin
+	isHandler bool // the consumer is a handler of a router with inbox.Plugin
 
-	probe    atomic.Pointer[readiness.Probe] // under the middleware alone
-	isProbed atomic.Bool                     // no message needs to be searched for a probe
+	probe    atomic.Pointer[readiness.Probe] // the subscription's probe, if the middleware is used alone
+	isProbed atomic.Bool                     // probe is up to date, so messages need not be searched
 
 	mu            sync.Mutex
 	running       map[Attempt]struct{}
-	attempts      uint64 // begun so far
+	attempts      uint64 // the number of attempts begun so far
 	subscriptions []*readiness.Probe
 	hasSubscribed bool
 	stuck         stuckMessage
@@ -119,7 +119,7 @@ type Consumer struct {
 // Attempt is a running attempt.
 type Attempt struct {
 	consumer *Consumer
-	number   uint64 // in the order of their beginning
+	number   uint64 // attempts are numbered in the order in which they begin
 	eventID  string
 	began    time.Time
 }

@@ -24,7 +24,7 @@ type Writer struct {
 	created time.Time
 
 	turn chan struct{} // holds a value while a call of Run writes
-	last Beat          // as it was committed; guarded by turn
+	last Beat          // the last committed heartbeat; guarded by turn
 
 	rostered map[string]store.Time // when this process last wrote each consumer's entry; guarded by turn
 }
@@ -59,7 +59,8 @@ func (w *Writer) Run(ctx context.Context) {
 			w.askSubscribers(ctx)
 			written := w.beat(ctx, false)
 
-			// Every process tidies once, because in a crash loop none lives long enough to lead the upkeep.
+			// Every process deletes expired documents once, because in a crash loop no process lives long enough to
+			// lead the upkeep.
 			if written && !tidied {
 				tidied = true
 
@@ -189,6 +190,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 
 	next := w.last
 	next.At = now
+	// Readers multiply Interval by missedBeats to decide when the process is silent.
 	next.Interval = w.db.Timing.Silence / missedBeats
 	next.Stopped = stopped
 	next.Consumers = make(map[string]ConsumerState)
@@ -273,7 +275,8 @@ func (w *Writer) Lead(ctx context.Context, backlog func(ctx context.Context) (ma
 		w.logFailure(ctx, "Inbox could not record the backlog", err)
 		w.deleteExpired(ctx)
 
-		// In the middle of a minute, a small difference between the clocks skips no minute of the database.
+		// Wake up in the middle of the next minute, so that no minute is skipped if the database's clock differs
+		// slightly.
 		const halfway = 30 * time.Second
 
 		store.Sleep(ctx, time.Until(time.Now().Truncate(time.Minute).Add(time.Minute+halfway)))

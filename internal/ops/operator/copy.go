@@ -42,13 +42,13 @@ var columns = map[Part]string{
 
 // CopyStatements is how an engine reads and writes a part.
 type CopyStatements struct {
-	Read  string   // all rows
+	Read  string   // a query for all rows
 	Write string   // an INSERT up to VALUES
 	Row   string   // the values of one row, with a ? for each column
-	Ends  []string // the end of the INSERT, which skips existing rows, for each table with columns of the part
+	Ends  []string // for each table of the part, the end of an INSERT that skips existing rows
 }
 
-// Limits of one INSERT: SQLite takes 32,766 arguments, and an old MySQL statements of 1 MB.
+// Limits of one INSERT: SQLite accepts up to 32,766 arguments, and old MySQL servers accept statements of up to 1 MB.
 const (
 	maxCopied      = 1000
 	maxCopiedBytes = 1 << 19
@@ -199,7 +199,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 	}
 
 	err = to.Write(ctx, func(tx *store.Tx) error {
-		events = 0
+		events = 0 // the transaction may be retried
 
 		if err := to.Engine.Unlimit(ctx, tx); err != nil {
 			return err

@@ -197,7 +197,7 @@ type pager struct {
 
 // fill reads pages until there is an unread entry or the listing ends.
 func (p *pager) fill(ctx context.Context) error {
-	size := 20 // since a message may have 256 MB
+	size := 20 // pages with messages are small, since one message may have 256 MB
 	if p.brief {
 		size = 1000
 	}
@@ -222,7 +222,7 @@ func (p *pager) fill(ctx context.Context) error {
 
 		for _, position := range page {
 			p.after = position
-			if len(entries) > 0 && entries[0].Key == position.Key { // unless the event was deleted meanwhile
+			if len(entries) > 0 && entries[0].Key == position.Key { // an event deleted meanwhile has no entry
 				entries[0].position = position
 				p.unread = append(p.unread, entries[0])
 				entries = entries[1:]

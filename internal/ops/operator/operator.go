@@ -28,9 +28,10 @@ type Statements interface {
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as
 	// processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
-	// KeepSteps keeps steps of events that are on record, except for the steps that exist.
+	// KeepSteps stores steps for events that are on record, and skips the steps that already exist.
 	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
-	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
+	// StepsWithPrefix returns the events' steps whose names begin with prefix, which must not contain wildcards of
+	// LIKE.
 	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
 	// Pause keeps workers from leasing a consumer's messages. A pause is a note in the upkeep table, with record as its
 	// text, and ends when that note is deleted.
@@ -48,25 +49,26 @@ type Statements interface {
 	ScanDeadLetters(
 		ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 	) ([]Candidate, error)
-	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It
-	// reads no dead letter.
+	// NewestUnfinished returns the seqs and keys of the messages that are not dead and have a seq below before, the
+	// highest seq first. It reads no dead letter.
 	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
-	// ScanMessages tests whether stored messages contain a text, in any order. It reads their data only if the text is
-	// not empty.
+	// ScanMessages tests whether stored messages contain a text, and returns the results in any order. It reads the
+	// messages' data only if the text is not empty.
 	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
 	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key
 	// first.
 	ScanResults(
 		ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte,
 	) ([]Candidate, error)
-	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events
-	// between them.
+	// Search returns the keys of events between lowest and highest whose printable id is among ids, the spellings of
+	// one id. It reads all events in that range.
 	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
 	// Heads returns the first bytes of encoded messages, in any order.
 	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
-	// CountBehind counts the messages with an ordering key that are not dead, up to a limit.
+	// CountBehind counts, for each dead letter, the messages that share its ordering key and are not dead, up to a
+	// limit.
 	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)
 	// Counts counts events by span and consumer. In each span, it reads up to limit events whose keys contain a time,
 	// ordered by that time, and up to limit other events, in the order of processing.
@@ -102,7 +104,8 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decisi
 	})
 }
 
-// The needs of the actions, which would succeed without effect if row-level security hid rows from them.
+// The access that each action needs. It is checked first, because an action would succeed without effect if row-level
+// security hid its rows.
 var (
 	requeueing = schema.Needs{"payloads": schema.Change}
 	abandoning = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change}
@@ -123,7 +126,8 @@ var (
 	droppingOutputs = schema.Needs{"outputs": schema.Remove}
 )
 
-// changeMessages is [queue.ChangeMessages] for a role whose policies allow the action.
+// changeMessages calls [queue.ChangeMessages], but fails before the change if row-level security denies the needed
+// access.
 func (o *Operator) changeMessages(
 	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
 ) (int64, error) {

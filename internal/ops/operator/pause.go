@@ -22,8 +22,8 @@ type PauseRecord struct {
 	Reason string    `json:"reason,omitempty"`
 }
 
-// encode shortens a reason whose escapes would overflow the column. The name always fits: 255 bytes become at most
-// 1,530.
+// encode returns the record as JSON. It shortens Reason until the JSON fits into the column. By always fits, because
+// escaping turns its 255 bytes into at most 1,530.
 func (p PauseRecord) encode() string {
 	for {
 		encoded, _ := json.Marshal(p) // cannot fail before the year 10000

@@ -49,6 +49,7 @@ type Bookmark struct {
 	store.Position
 }
 
+// beforeFirst is where the search of a place starts. It is the highest position, because searches run downwards.
 var beforeFirst = store.Position{At: store.Never, Seq: math.MaxInt64, Key: identity.LastKey}
 
 // IsEnd reports whether everything has been searched.
@@ -118,7 +119,7 @@ func (o *Operator) SearchPlaces(
 			}
 		}
 
-		if next.Position != (store.Position{}) {
+		if next.Position != (store.Position{}) { // the search has stopped before the end of this place
 			return found, next, nil
 		}
 	}
@@ -158,7 +159,8 @@ func (o *Operator) scannerOf(ctx context.Context, tx *store.Tx, place Place, tex
 	default:
 		return func(after store.Position) ([]Candidate, error) {
 			page, err := o.ScanResults(ctx, tx, place, after.Key, scanPage, text)
-			// The last event may have further steps, which the next page skips.
+			// The last event may have further steps, which the next page skips. Make it a candidate, so that findPart
+			// checks all of its steps.
 			if place == InSteps && len(page) == scanPage {
 				page[scanPage-1].HasText = true
 			}
@@ -168,8 +170,8 @@ func (o *Operator) scannerOf(ctx context.Context, tx *store.Tx, place Place, tex
 	}
 }
 
-// unfinishedScanner lists the messages once for a whole call, because most engines have to sort the backlog for that.
-// Their due times are indexed, but change while the search runs.
+// unfinishedScanner returns a scanner that lists the unfinished messages only once, because most engines have to sort
+// the backlog for that. It cannot page by the index of due times, which change while the search runs.
 func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []byte) scanner {
 	var (
 		unread []store.Position
@@ -208,8 +210,8 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 	}
 }
 
-// findPart returns the part of an event's data in a place that has the text, or "". Candidates may have it in ids and
-// metadata only.
+// findPart returns which part of an event's data in this place contains the text. It returns "" if no part does, as
+// when the scan has matched only an id or metadata.
 func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e Entry, text []byte) (string, error) {
 	switch place {
 	case InOutputs:

@@ -80,7 +80,7 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 			rates[c.Consumer] = r
 		}
 
-		r.Estimated = r.Estimated || len(full) > 0 // a consumer may also be missing in what was read
+		r.Estimated = r.Estimated || len(full) > 0 // the unread events may belong to any consumer
 
 		if last, ok := full[spanPart{c.Span, c.Timed}]; ok {
 			span := spans[c.Span]
@@ -93,7 +93,8 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 	return nil
 }
 
-// spanPart stands for a span's events with a time in their keys, or without. Each part has its own limit.
+// spanPart identifies one of the two parts of a span: the events whose keys contain a time, or the other events. Each
+// part has its own limit.
 type spanPart struct {
 	span  int
 	timed bool
@@ -120,9 +121,9 @@ type Span struct{ From, To store.Time }
 
 // Count is the number of a consumer's events that were read in a span.
 type Count struct {
-	Span     int // its position in the list
-	Timed    bool
+	Span     int  // the index of the span
+	Timed    bool // the events' keys contain a time
 	Consumer string
 	Events   int64
-	Last     store.Time // of the last of these events
+	Last     store.Time // the time of the last of these events
 }

@@ -21,10 +21,10 @@ type Entry struct {
 	State       string
 	ReceivedAt  time.Time
 	ProcessedAt time.Time
-	DueAt       time.Time // if it is not leased
+	DueAt       time.Time // set only if the message is not leased
 	DeadAt      time.Time
 	Attempts    int
-	Rejected    bool // a dead letter that was not out of attempts
+	Rejected    bool // the dead letter still had attempts left
 	LastError   string
 	Blocking    bool // a dead letter that blocks its ordering key
 	IsStored    bool // the database has its message, even if the entry lacks it
@@ -35,7 +35,7 @@ type Entry struct {
 	Behind      int64
 
 	UnpublishedSince time.Time
-	outputsStamp     int64 // of the unpublished outputs
+	outputsStamp     int64 // the stamp of the row with the unpublished outputs
 
 	position store.Position // where a listing or a search has found the event
 }
@@ -89,7 +89,7 @@ func (e *Entry) deriveState(leased, attempted, processed bool) string {
 	}
 }
 
-// noteUnreadable reports a message that cannot be decoded in its entry, since an error would hide the other entries.
+// noteUnreadable adds a message's decoding error to LastError. Returning the error would hide the other entries.
 func (e *Entry) noteUnreadable(err error) {
 	e.LastError = errors.Join(errors.New(e.LastError), err).Error()
 }
@@ -221,18 +221,18 @@ type Report struct {
 	Consumers []ConsumerStats
 	Duties    []store.Duty
 	Size      Size
-	Paused    []string // consumers
+	Paused    []string // the names of the paused consumers
 	Pauses    map[string]PauseRecord
 }
 
 // Size is the size of the tables on disk.
 type Size struct {
-	Partitions int          // of the ledger
-	OldestEnds identity.Key // end of the oldest one's period; zero if there are none
+	Partitions int          // the number of the ledger's partitions
+	OldestEnds identity.Key // the end of the oldest partition's period; zero without partitions
 	Bytes      int64        // indexes included
 }
 
-// Report counts messages, and tells about the upkeep and the size of the tables.
+// Report counts messages, and describes the upkeep and the size of the tables.
 func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	if !o.db.HasShards() {
 		return o.reportShard(ctx)

@@ -60,10 +60,10 @@ func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
-// decodeResolution reports false for a damaged resolution, and for a resolution that is older than the event's record:
-// steps outlive a dropped partition for a while.
+// decodeResolution decodes a resolution. It reports false if the resolution is damaged or older than the event's
+// record. An older resolution belongs to a previous record, since steps outlive a dropped partition for a while.
 func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
-	const rounding = time.Millisecond // of times that were copied to SQLite
+	const rounding = time.Millisecond // times lose this much precision when they are copied to SQLite
 
 	r = new(wire.Resolution)
 	err := json.Unmarshal(encoded, r)
@@ -98,7 +98,7 @@ func (e *Entry) addResolution(encoded []byte) {
 		e.Erasure = r
 	}
 
-	if !r.Finished {
+	if !r.Finished { // the action has given the event up
 		e.Resolution = r
 		e.Attempts = r.Attempts
 		e.LastError = r.LastError
@@ -111,8 +111,8 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
 	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
 
-	if now.Before(e.ReceivedAt) { // after a failover, for example
-		r.At = e.ReceivedAt
+	if now.Before(e.ReceivedAt) { // the clock has gone back
+		r.At = e.ReceivedAt // decodeResolution would ignore an earlier time
 	}
 
 	if kind != wire.Erased {
@@ -122,7 +122,7 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	}
 
 	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
-	if e.Erasure != nil {
+	if e.Erasure != nil { // a repeated erasure keeps the record of the first
 		r = *e.Erasure
 	}
 
@@ -159,7 +159,7 @@ func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Deci
 	}
 
 	r := wire.Resolution{Kind: wire.PayloadEdited, At: now.Time(), By: d.By, Reason: d.Reason, Finished: true}
-	if r.At.Before(e.ReceivedAt) { // after a failover, for example
+	if r.At.Before(e.ReceivedAt) { // the clock has gone back, after a failover for example
 		r.At = e.ReceivedAt
 	}
 

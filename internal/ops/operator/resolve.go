@@ -122,7 +122,7 @@ func (o *Operator) RequeueEdited(
 	return err
 }
 
-// lockEntries locks the messages that no worker has, and then reads the entries of all keys.
+// lockEntries locks the messages that no worker has leased, and then reads the entries of all keys.
 func (o *Operator) lockEntries(
 	ctx context.Context, c *queue.Change, keys []identity.Key, messages bool,
 ) ([]Entry, store.Keys, error) {
@@ -210,7 +210,7 @@ func (o *Operator) eraseWithLinks(
 // unerased has the keys that a transaction has left alone.
 type unerased struct {
 	busy  []identity.Key                  // their messages are in use
-	links map[identity.Key][]identity.Key // to keys that were not visited yet
+	links map[identity.Key][]identity.Key // their linked keys, which must be erased first
 }
 
 func (o *Operator) eraseOnShard(
@@ -280,8 +280,9 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 	return keys
 }
 
-// restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's,
-// and make the other events with that former identity duplicates.
+// restorePlaceholders writes the links that mark placeholders again, after the erasure has deleted them. Without its
+// link, a placeholder would look like a record from an old process, and other events with that former identity would be
+// skipped as duplicates.
 func restorePlaceholders(
 	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
 ) error {

@@ -27,7 +27,7 @@ type Candidate struct {
 
 	LastError string
 	BytesRead int
-	HasText   bool // in its payload, or elsewhere in the encoded message
+	HasText   bool // the text is in the payload, or elsewhere in the encoded message
 }
 
 // ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
@@ -173,6 +173,7 @@ func (o *Operator) readMatches(
 		}
 	}
 
+	// Size the chunks so that about maxScannedBytes of messages are loaded at once.
 	for chunk := range slices.Chunk(slices.Compact(keys), max(maxScannedBytes/largest, 1)) {
 		if len(matches) >= wanted {
 			break
@@ -199,7 +200,7 @@ func (o *Operator) readMatches(
 			}
 
 			if part != "" {
-				e.Stored = wire.Stored{Event: e.Event}
+				e.Stored = wire.Stored{Event: e.Event} // drop the message, which may be large
 				matches[e.Key] = Match{e, part}
 			}
 		}
@@ -239,7 +240,8 @@ const (
 	maxHeadSize = 8 << 20
 )
 
-// Summarize is Find with each message's event, topic and UUID, but without its payload, metadata and history.
+// Summarize returns the events with the given keys, in the same order. It reads each message's event, topic and UUID,
+// but not its payload, metadata or history.
 func (o *Operator) Summarize(ctx context.Context, keys []identity.Key) ([]Entry, error) {
 	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) {
 		entries, err := o.entriesOf(ctx, tx, keys, false)
@@ -251,7 +253,7 @@ func (o *Operator) Summarize(ctx context.Context, keys []identity.Key) ([]Entry,
 	})
 }
 
-// find reads the entries of keys on all shards, and describes the keys that they block.
+// find reads the entries of keys on all shards, and describes the ordering keys that they block.
 func (o *Operator) find(
 	ctx context.Context, keys []identity.Key, read func(tx *store.Tx) ([]Entry, error),
 ) ([]Entry, error) {
@@ -319,6 +321,7 @@ func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Ent
 			return err
 		}
 
+		// Show the ordering key as a number, unless its name is found below.
 		for _, b := range blockages {
 			byKey[b.Key].OrderingKey = fmt.Sprintf("#%016x", int64(b.OrderingKey))
 			byKey[b.Key].Behind = b.Behind

@@ -68,7 +68,7 @@ func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
-// pageOfWaiting is [Statements.Page] for [WaitingOutputs].
+// pageOfWaiting returns the next page of [WaitingOutputs], the only listing that [Statements.Page] does not support.
 func (o *Operator) pageOfWaiting(
 	ctx context.Context, tx *store.Tx, after store.Position, limit int,
 ) ([]store.Position, error) {
@@ -168,8 +168,8 @@ func (o *Operator) discardUnpublished(
 	return len(entries), o.recordResolutions(ctx, c.Tx, entries, wire.Discarded, d)
 }
 
-// deleteOutputs also deletes the copies under former identities, which an old process would publish on a redelivery. A
-// copy has the stamp of its original.
+// deleteOutputs deletes the events' outputs, and also their copies under former identities, which an old process would
+// publish on a redelivery. A copy has the stamp of its original.
 func (o *Operator) deleteOutputs(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	var rows []store.OutputsID
 

@@ -31,7 +31,7 @@ type Finding struct {
 
 const (
 	maxFindings  = 10
-	maxConsumers = 1000 // whose ids an ImportCheck summarises
+	maxConsumers = 1000 // an ImportCheck summarises the ids of at most this many consumers
 )
 
 // ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent
@@ -129,7 +129,7 @@ func (c *ImportCheck) checkSource(name string, rec record, source string) {
 	about := subject{name, "source", source}
 
 	switch sample := rec.Sample; {
-	case rec.TopicIsSource && source == rec.Topic, sample != nil && source == sample.Source:
+	case rec.TopicIsSource && source == rec.Topic, sample != nil && source == sample.Source: // the source is right
 	case rec.TopicIsSource:
 		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q",
 			name, rec.Topic, source)
@@ -179,7 +179,7 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	about := subject{name, "notation", string(given)}
 
 	switch {
-	case given == expected, c.found[about]:
+	case given == expected, c.found[about]: // the notation is right, or was already reported
 	case given.isArtefact():
 		c.report(about, Mismatch, "id %q is %s: export the ids as plain text, exactly as messages carry them",
 			identity.Printable(id), descriptions[given])
@@ -268,15 +268,16 @@ var patterns = []struct {
 	{regexp.MustCompile(`^[0-7](?i:[0-9A-HJKMNP-TV-Z]{25})$`), lowerULID, upperULID},
 	{regexp.MustCompile(`^[[:alnum:]+/]{21}[AQgw]==$`), base64UUID, base64UUID},
 	{regexp.MustCompile(`^(\\{1,2}x[[:xdigit:]]+|0[xX][[:xdigit:]]{32})$`), binary, binary},
-	// Also X'7C9E', UUID("7c9e") and ('a'),.
+	// Besides plain quotes, this matches forms such as X'7C9E', UUID("7c9e") and ('a') with a trailing comma.
 	{regexp.MustCompile("^[[:word:] (\\[]*('.*'|\".*\"|`.*`|‘.*’|“.*”)[)\\],;]*$"), quoted, quoted},
 }
 
-// notationOf returns the notation of an id, or "" if the id has only digits where a letter would show the case.
+// notationOf returns the notation of an id. It returns "" if the notation depends on the case, but the id has no
+// letters.
 func notationOf(id string) notation {
 	for _, p := range patterns {
 		switch {
-		case !p.MatchString(id):
+		case !p.MatchString(id): // try the next pattern
 		case p.lower != p.upper && strings.ToLower(id) == strings.ToUpper(id):
 			return ""
 		case strings.ToLower(id) == id:

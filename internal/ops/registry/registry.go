@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	maxPending   = 256 // consumers that wait for their registration
+	maxPending   = 256 // the most consumers that may wait for their registration
 	writeTimeout = 30 * time.Second
 	lockedPause  = 100 * time.Millisecond
 	retryDelay   = time.Minute
@@ -44,9 +44,9 @@ type Settings struct {
 type Registry struct {
 	db       *store.DB
 	settings Settings
-	seen     sync.Map // by printable name
+	seen     sync.Map // the printable names of the consumers that Note has seen
 	pending  atomic.Int32
-	writing  sync.Mutex // so that registrations take one connection
+	writing  sync.Mutex // serializes registrations, so that they use only one connection
 }
 
 // sighting is the first message of a consumer in this process.
@@ -88,8 +88,8 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 		return
 	}
 
-	// With the message's values, a driver wrapper such as inboxtest's does not take these statements for a dropped
-	// context.
+	// Keep the values of the message's context. Without them, a driver wrapper such as inboxtest's would conclude that
+	// a handler has dropped its context.
 	values := context.WithoutCancel(ctx)
 	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(values, s) })
 }
@@ -216,14 +216,14 @@ func (r *Registry) LongestRetention(ctx context.Context) (longest time.Duration,
 	return longest, err
 }
 
-// read is load in a transaction of its own.
+// read loads the consumers' records and the database's time in a new transaction.
 func (r *Registry) read(ctx context.Context) (stored map[string]record, now store.Time, err error) {
 	err = r.db.Read(ctx, func(tx *store.Tx) (err error) {
 		stored, now, err = r.load(ctx, tx)
 
 		return err
 	})
-	if r.db.Engine.ClassifyError(err) == store.Forbidden { // which the check of privileges reports
+	if r.db.Engine.ClassifyError(err) == store.Forbidden { // the check of privileges reports this error
 		return nil, 0, nil
 	}
 
@@ -238,25 +238,25 @@ type record struct {
 	Topic         string     `json:"topic"`
 	TopicIsSource bool       `json:"topic_is_source"`
 	Program       string     `json:"program"`
-	Schema        string     `json:"schema"` // in which the service finds its own tables
+	Schema        string     `json:"schema"` // the schema of the service's own tables
 	Recorded      store.Time `json:"recorded"`
-	Conflict      conflict   `json:"conflict,omitzero"` // the latest
-	Sample        *sample    `json:"sample,omitempty"`  // nil from earlier versions
+	Conflict      conflict   `json:"conflict,omitzero"` // the latest conflict
+	Sample        *sample    `json:"sample,omitempty"`  // nil if an earlier version wrote the record
 }
 
 // sample describes the first event of a process, for the check of imports.
 type sample struct {
 	Source   string   `json:"source"`
-	Notation notation `json:"notation"` // of the id
+	Notation notation `json:"notation"` // how the event's id is written
 }
 
 type conflict struct {
-	Name    string     `json:"name"` // of the warning; empty from earlier versions
+	Name    string     `json:"name"` // the warning's name; earlier versions leave it empty
 	Problem string     `json:"problem"`
 	Fix     string     `json:"fix"`
 	Noticed store.Time `json:"noticed"`
 
-	warning advice.Warning // only in the process that has found the conflict
+	warning advice.Warning // set only in the process that has found the conflict
 }
 
 // remedy returns the fix, with a link to the manual if the name is known.

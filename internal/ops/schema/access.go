@@ -42,7 +42,7 @@ const (
 	Remove
 )
 
-// Needs has the access that an action needs, by the name that [store.Tables.Named] takes.
+// Needs maps each table to the access that an action needs. Its keys are the names that [store.Tables.Named] takes.
 type Needs map[string]Access
 
 // CheckPolicies fails if row-level security would make a statement of an action succeed without finding rows.
@@ -50,7 +50,7 @@ func (s *Schema) CheckPolicies(ctx context.Context, tx *store.Tx, needed Needs) 
 	return s.checkAccess(ctx, tx, func(gap AccessGap) bool {
 		for table, access := range needed {
 			if gap.Silent && gap.Table == tx.Tables.Named(table).Name {
-				return gap.Access&(access|Read) != 0 // the other kinds read too
+				return gap.Access&(access|Read) != 0 // changing or removing a row also reads it
 			}
 		}
 

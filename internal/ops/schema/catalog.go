@@ -55,7 +55,7 @@ type Catalog struct {
 	Version int // the highest recorded version, or the version before a dropped addition; 0 if there is none
 
 	columns   map[string][]string // by [Shape].Name
-	additions []Shape             // that exist at least in part
+	additions []Shape             // the additions of which at least one column exists
 }
 
 // ReadCatalog reads the columns of the tables and their version.
@@ -82,7 +82,7 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 
 	versions, err := e.Versions(ctx, tx)
 	for _, version := range versions {
-		c.Version = max(c.Version, version, -version) // see [Migration]
+		c.Version = max(c.Version, version, -version) // a version may be recorded as negative, see [Migration]
 	}
 
 	if err == nil && !c.isLegacy() {
@@ -136,6 +136,7 @@ func (c Catalog) IsComplete() bool {
 	return !slices.ContainsFunc(shapes, func(s Shape) bool { return !c.HasTable(s.Name) })
 }
 
+// isLegacy reports whether the tables have the legacy format, the only format with the column lane.
 func (c Catalog) isLegacy() bool { return c.HasColumn("payloads", "lane") }
 
 // validate fails unless the existing tables have the current or the legacy format, and the recorded version agrees.

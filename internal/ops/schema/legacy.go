@@ -15,8 +15,8 @@ type Converter interface {
 	Conversion(t store.Tables, found Catalog) (before, after []string)
 	// RefuseLegacy returns a statement that fails with the text on legacy tables.
 	RefuseLegacy(t store.Tables, text string) string
-	// LegacyEvents returns the next events, ordered by key, whose key contains a time that no longer counts. Their
-	// strings are the ledger's printable forms.
+	// LegacyEvents returns the next events, ordered by key, whose key contains a time that the current format no longer
+	// accepts, such as an implausible date. Their strings are the ledger's printable forms.
 	LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error)
 	// ChangeKeys changes the keys of events with their outputs and messages, unless the new key is already on record.
 	ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error

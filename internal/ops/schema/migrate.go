@@ -1,6 +1,6 @@
 // Package schema creates, migrates and checks the tables of an inbox. The engines supply the SQL.
 //
-// A new migration is a repeatable migrations/NNN_name.sql in every engine, numbered after 9, with a twin in
+// A new migration is a repeatable migrations/NNN_name.sql in every engine, numbered after 9, with a counterpart in
 // mysql/sharded/migrations. A migration that released programs can ignore records its version as a negative number, and
 // its columns are an [Addition]. Versions 2 to 6 belong to the legacy format.
 package schema
@@ -54,7 +54,8 @@ type StatementAdapter interface {
 
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
 func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err error) {
-	// Read suffices, although this writes: several processes migrate at once, so only LockMigrations can order them.
+	// This transaction writes, but DB.Read suffices: concurrent migrations come from different processes, which only
+	// LockMigrations can serialize.
 	err = s.db.Read(ctx, func(tx *store.Tx) error {
 		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // converting a large table takes long
 			return err
@@ -165,7 +166,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 	}
 
 	// Another program's table may have the same columns.
-	err = s.ProbeTable(ctx, tx, shapes[0])
+	err = s.ProbeTable(ctx, tx, shapes[0]) // the first shape is the ledger
 	if errors.Is(err, store.ErrNotMigrated) {
 		err = foreignTableError(s.db.Tables.Ledger, "its primary key or its columns differ")
 	}
@@ -229,7 +230,7 @@ func (s *Schema) CheckMigrated(ctx context.Context) error {
 	return s.diagnose(ctx, func(tx *store.Tx) error { return s.Probe(ctx, tx) })
 }
 
-// Ready is CheckMigrated, and also fails if the ledger cannot be written.
+// Ready fails if the tables are missing or outdated, as CheckMigrated does, or if the ledger cannot be written.
 func (s *Schema) Ready(ctx context.Context) error {
 	return s.diagnose(ctx, func(tx *store.Tx) error {
 		if err := s.Probe(ctx, tx); err != nil {

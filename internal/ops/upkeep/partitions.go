@@ -37,8 +37,9 @@ func (u *Upkeep) KeepPartitions(ctx context.Context) error {
 // begins.
 const makingTime = 2 * time.Hour
 
-// createMissingPartitions skips the periods that begin within makingTime. Events of a period without a partition go to
-// the default partition, and are purged from there, so no row ever moves.
+// createMissingPartitions creates the partitions of future periods, except for the periods that begin within
+// makingTime. Events of a period without a partition go to the default partition, and are purged from there, so no row
+// ever moves.
 func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 	at, made, err := u.partitions(ctx)
 	if err != nil {
@@ -78,7 +79,8 @@ func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 
 	before := cutoff(now, u.Retention)
 	engine := u.DB.Engine.(store.Partitioner)
-	// Every attempt to lock the ledger makes consumers wait, and empty partitions can wait for the next pass.
+	// Every attempt to lock the ledger makes consumers wait. So once the ledger is found busy, the remaining partitions
+	// are not dropped until the next pass.
 	busy := false
 
 	for _, p := range partitions {

@@ -36,8 +36,7 @@ var purgeNeeds = schema.Needs{
 	"payloads": schema.Read,
 }
 
-// purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
-// retention.
+// purgeInterval returns how often to purge: twenty times per retention, but at most once a minute.
 func purgeInterval(retention time.Duration) time.Duration { return max(retention/20, time.Minute) }
 
 // manualPurgeInterval sets the pace of an operator's purge, see defaultShare.
@@ -65,15 +64,15 @@ type purging struct {
 	upkeep   *Upkeep
 	shard    *store.DB
 	began    time.Time
-	interval time.Duration // in which the pass should be done
+	interval time.Duration // the time within which the pass should finish
 	cutoff   store.Time    // rows that were processed earlier are deleted
-	until    identity.Key  // events that were made later can hardly be old enough
-	oldest   time.Time     // of the events that the pass has seen
-	rows     *atomic.Int64 // deleted on all shards
+	until    identity.Key  // events with higher keys are unlikely to be old enough
+	oldest   time.Time     // the event time from which progress is measured
+	rows     *atomic.Int64 // the number of rows deleted on all shards
 }
 
-// clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future are behind all
-// others in the order of keys, and are looked for separately.
+// clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future sort after the
+// current events, so a separate scan looks for them.
 const clockSkew = time.Hour
 
 // cutoff returns the time before which everything is older than age. It uses the earlier of the database's clock and
@@ -152,6 +151,7 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		}
 	}
 
+	// Delete old steps until a batch is not full.
 	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
 		err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
 			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
@@ -402,9 +402,10 @@ func (u *Upkeep) findStale(ctx context.Context) error {
 
 	err := operator.For(u.DB).Each(ctx, operator.Unprocessed, store.Position{}, true, func(e operator.Entry) bool {
 		if time.Since(e.ReceivedAt) <= staleAge {
-			return false // and all others are younger
+			return false // all following events are even younger
 		}
 
+		// An event whose first attempt is scheduled for later is not stale.
 		delayed := e.Attempts == 0 && e.LastError == "" && time.Until(e.DueAt) > 0
 		if !delayed {
 			entries = append(entries, e)

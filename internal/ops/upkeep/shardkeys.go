@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// shardKeysDuty logs events whose deliveries went to different shards, unless its previous pass has found them.
+// shardKeysDuty returns a duty that warns of events whose deliveries went to different shards. It stays silent if its
+// previous pass has already found all of these events.
 func (u *Upkeep) shardKeysDuty() duty {
 	var reported []identity.Key
 

@@ -28,10 +28,11 @@ type Upkeep struct {
 	DB     *store.DB
 	Logger watermill.LoggerAdapter
 
-	Retention           time.Duration // of processed rows; 0 keeps them
-	DeadLetterRetention time.Duration // 0 keeps them
+	Retention           time.Duration // how long processed rows are kept; 0 means for ever
+	DeadLetterRetention time.Duration // how long dead letters are kept; 0 means for ever
 
-	// PurgingShare is the share of its time that purging works, up to 1. With 0 it follows defaultShare.
+	// PurgingShare is the fraction of the time, up to 1, in which a purge works instead of pausing. If it is 0,
+	// defaultShare decides.
 	PurgingShare float64
 
 	// Archive gets rows before they are deleted. They stay if it returns an error. It may be nil.
@@ -39,7 +40,8 @@ type Upkeep struct {
 	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
 	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
 
-	// Beside runs in every process while Run does, and Leading while the process has the lease. Run needs both.
+	// Run calls these functions in goroutines: Beside for as long as Run lasts, and Leading while this process has the
+	// lease. Neither may be nil.
 	Beside, Leading func(ctx context.Context)
 
 	// The functions below are told what happened. None is nil.
@@ -55,7 +57,7 @@ type Upkeep struct {
 // is committed in batches.
 type duty struct {
 	name  string
-	every time.Duration // on average
+	every time.Duration // the average pause between passes
 	pass  func(ctx context.Context) error
 }
 
@@ -97,7 +99,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 
 	beside.Go(func() { u.Beside(ctx) })
 
-	owner := identity.Key(uuid.New()) // of the lease
+	owner := identity.Key(uuid.New()) // identifies this call as the lease's owner
 	failing := false                  // only the first of several failures in a row is logged
 
 	for ctx.Err() == nil {
@@ -110,7 +112,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked:
 			// The lock belongs to another process that has tried to take the lease earlier.
 			failing = false
-		case failing || ctx.Err() != nil:
+		case failing || ctx.Err() != nil: // the failure was already logged, or Run is ending
 		case u.isForbidden(err):
 			failing = true
 			u.DB.Settings.Advice.WarnAlways(advice.ForbiddenUpkeep, err,
@@ -178,7 +180,7 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 
 // repeatDuty runs a pass whenever the duty is due, until ctx ends.
 func (u *Upkeep) repeatDuty(ctx context.Context, d duty) {
-	failures := 0 // in a row
+	failures := 0 // the number of consecutive failed passes
 
 	for {
 		err := catchPanic(func() error { return d.pass(ctx) })
@@ -252,7 +254,7 @@ func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 		return jitter(every)
 	}
 
-	backoff := u.DB.Timing.UpkeepRetry << min(failures-1, 20)
+	backoff := u.DB.Timing.UpkeepRetry << min(failures-1, 20) // the cap keeps the shift from overflowing
 
 	return jitter(min(backoff, maxPause, every))
 }
@@ -333,7 +335,7 @@ func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), u.DB.Timing.Resign)
 	defer cancel()
 
-	_ = u.takeLease(ctx, owner, 0)
+	_ = u.takeLease(ctx, owner, 0) // a lease of length 0 ends at once
 }
 
 // Long work only runs for a share of the time, to leave processors and disk to the consumers.
