@@ -294,12 +294,12 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 		_, dispatched := attempt.From(ctx).Dispatched()
 
 		if dispatched || admit.RunningCall(attempt.From(ctx), ib.db) != nil {
-			return next(msg) // the subscriber or the outer middleware counts
+			return next(msg) // the subscriber or the outer middleware counts the attempts
 		}
 
 		ev, err := ib.identify(msg, ib.consumer(msg))
 		if err != nil {
-			return next(msg) // reports the error
+			return next(msg) // the middleware reports the error
 		}
 
 		counted := countedAttempt{

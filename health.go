@@ -78,10 +78,10 @@ const (
 // Health judges each consumer that has run in a process with [Inbox.Plugin] or [Inbox.Run], is paused, or has
 // unfinished work. It costs as much as [Inbox.Stats] and [Inbox.Processes].
 //
-// A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no
-// process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt while stored events
-// are being handled, and otherwise after a minute. The retries of a consumer's only stored event count only towards
-// [HealthBehind]. An alarm lasts until its cause is gone; for a consumer that you have removed, call
+// A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, the alarm is raised at once
+// when no process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt while stored
+// events are being handled, and otherwise after a minute. The retries of a consumer's only stored event count only
+// towards [HealthBehind]. An alarm lasts until its cause is gone; for a consumer that you have removed, call
 // [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
@@ -125,6 +125,8 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 // judge decides a consumer's state and alarm. The command line, the console and the metrics only show its verdict.
 func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tolerance time.Duration) ConsumerHealth {
 	live := slices.Concat(a.Ready, a.Unready)
+	// A process obeys a pause if it has a subscription of the inbox, and ignores it under the middleware alone. A
+	// process that is only assumed to run the consumer counts as ignoring it only if no process obeys.
 	obeyed := slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
 	ignored := slices.ContainsFunc(live, func(r heartbeat.Run) bool {
 		return !r.State.Subscribed && !r.State.Unsubscribed && (!r.Assumed || !obeyed)
@@ -165,7 +167,7 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	}
 
 	if c.State != HealthOK && c.State != HealthUnknown {
-		c.For = max(now.Sub(a.Since.Time()), time.Microsecond)
+		c.For = max(now.Sub(a.Since.Time()), time.Microsecond) // never 0, which would mean healthy or unknown
 		switch {
 		case c.Mark == MarkRetired:
 			c.State = HealthRetired
@@ -364,6 +366,7 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 
 	if c.StuckError != "" {
 		cause = fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError)
+		// The duration is at least 1 ns, so that a stuck message exceeds its normal duration of 0 at once.
 		stalls = append(stalls, stall{HealthStalled, cause, c.StuckEventID, max(c.StuckFor, 1), 0})
 	}
 

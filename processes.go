@@ -80,7 +80,8 @@ type ProcessConsumer struct {
 	// Succeeded, Failed and Duplicates count since the process started, as the [Hooks] Processed, Failed and Duplicate
 	// do. Failed includes messages that could not be identified.
 	Succeeded, Failed, Duplicates int64
-	// LastSuccess and LastFailure are the times of the heartbeats that counted them, or zero.
+	// LastSuccess and LastFailure are the times of the heartbeats that reported the latest success and failure, or
+	// zero.
 	LastSuccess, LastFailure time.Time
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
@@ -261,7 +262,7 @@ func (p Process) IgnoresPause(consumer string) bool {
 // checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would
 // obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
-	snapshot, _ := heartbeat.Read(ctx, ib.db) // heartbeats that cannot be read are no evidence
+	snapshot, _ := heartbeat.Read(ctx, ib.db) // if the heartbeats cannot be read, the pause is allowed
 	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0)
 	if !c.IgnoresPause || c.CanPause {
 		return nil

@@ -122,7 +122,8 @@ const (
 	HistoryFailed       = HistoryKind(wire.Failed)       // an attempt failed, and another was scheduled
 	HistoryPostponed    = HistoryKind(wire.Postponed)    // the same, but the attempt did not count, see [RetryAfter]
 	HistoryLeaseExpired = HistoryKind(wire.LeaseExpired) // attempts ended without an outcome, as when the process dies
-	// HistoryRefused means refused on arrival; it becomes a dead letter after its predecessors, see [WithStrictOrder].
+	// HistoryRefused means that the message was refused on arrival; it becomes a dead letter after its predecessors,
+	// see [WithStrictOrder].
 	HistoryRefused  = HistoryKind(wire.Refused)
 	HistoryDead     = HistoryKind(wire.Dead)     // the message became a dead letter
 	HistoryRequeued = HistoryKind(wire.Requeued) // by [Inbox.Requeue]
@@ -369,7 +370,7 @@ const (
 	PartOutput   Part = operator.PartOutput   // the payload of a saved output, see [Entry].Outputs
 	// PartStep is a result of [Once], or the ordering key that a dead letter has blocked.
 	PartStep      Part = operator.PartStep
-	PartLastError Part = operator.PartLastError // of an event that was given up, see [Entry].Resolution
+	PartLastError Part = operator.PartLastError // the last error of an event that was given up, see [Entry].Resolution
 )
 
 // SearchMessages finds events by their content, for example by an order number or for an erasure request. It searches

@@ -41,7 +41,7 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 	return ib.RequeueEditedAs(ctx, Attribution{}, key, revision, payload)
 }
 
-// RequeueEditedAs is [Inbox.RequeueEdited], and also records in [Entry].Edits who made the edit and why.
+// RequeueEditedAs works like [Inbox.RequeueEdited], and also records in [Entry].Edits who made the edit and why.
 func (ib *Inbox) RequeueEditedAs(ctx context.Context, a Attribution, key Key, revision string, payload []byte) error {
 	decision, err := decisionOf("Attribution", a.By, a.Reason)
 
@@ -70,7 +70,7 @@ func (ib *Inbox) RequeueEditedAs(ctx context.Context, a Attribution, key Key, re
 // alone. The events remain recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from
 // handled events. [Inbox.Resolve] also records a name and a reason.
 //
-// Of a dead letter, Discard deletes the message. Of an event with [Entry].UnpublishedSince, it deletes all saved
+// For a dead letter, Discard deletes the message. For an event with [Entry].UnpublishedSince, it deletes all saved
 // outputs and any stored message, unless a worker has leased that message. The handler's writes remain. Outputs that a
 // process is publishing at that moment may still reach the broker.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
@@ -153,8 +153,8 @@ func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
 	return ib.PauseAs(ctx, Attribution{}, consumer)
 }
 
-// PauseAs is [Inbox.Pause], and also records in [Stats].Pauses who paused the consumer and why. Pausing again replaces
-// the record, and [Inbox.Resume] deletes it.
+// PauseAs works like [Inbox.Pause], and also records in [Stats].Pauses who paused the consumer and why. Pausing again
+// replaces the record, and [Inbox.Resume] deletes it.
 func (ib *Inbox) PauseAs(ctx context.Context, a Attribution, consumer string) error {
 	decision, err := decisionOf("Attribution", a.By, a.Reason)
 	if err != nil {
@@ -170,7 +170,7 @@ func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
 }
 
 func checkConsumerName(consumer string) error {
-	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
+	if consumer == "" || identity.Printable(consumer) != consumer { // Inbox.Subscriber refuses such a name
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
 	}
 
@@ -241,8 +241,8 @@ func decisionOf(typeName, by, reason string) (operator.Decision, error) {
 	return operator.Decision{By: identity.Printable(by), Reason: identity.LastError(errors.New(reason))}, nil
 }
 
-// Resolve is [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took the
-// action and why:
+// Resolve works like [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took
+// the action and why:
 //
 //	n, err := ib.Resolve(ctx,
 //		inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)

@@ -87,7 +87,7 @@ type Stats struct {
 type UpkeepStats struct {
 	Duty                     string
 	LastSuccess, LastFailure time.Time // on the database's clock; zero: never
-	LastError                string    // of the last failure, printable, up to 2,000 bytes
+	LastError                string    // the error of the last failure, printable, up to 2,000 bytes
 }
 
 // Stats counts unfinished messages and unpublished outputs, and reports on upkeep and tables. Its cost is bounded, see

@@ -19,7 +19,7 @@ import (
 //
 // Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used
 // only with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or
-// [ErrNoEventID], and so does an error from events. Import logs an error for each mismatch or doubt that
+// [ErrNoEventID], and an error from events also stops it. Import logs an error for each mismatch or doubt that
 // [Inbox.CheckImport] would find; call that first to import nothing in such a case.
 //
 // Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated
@@ -81,8 +81,8 @@ type ImportCheck struct {
 
 // CheckImport reads events as [Inbox.Import] does, but writes nothing. It compares them with what the database has on
 // their consumers: the name, the topic, the identity options, and the source and the spelling of the id in a recent
-// event. A process records these two seconds after a consumer's first message. If a consumer uses [WithKnownProducers],
-// both methods convert its UUIDs to lower case.
+// event. A process records this information two seconds after a consumer's first message. If a consumer uses
+// [WithKnownProducers], both methods convert its UUIDs to lower case.
 func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]) (ImportCheck, error) {
 	const shown = 5
 

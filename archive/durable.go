@@ -37,7 +37,7 @@ func (l *localFile) syncFolders(ctx context.Context, bucket *blob.Bucket, key st
 		return nil
 	}
 
-	var written localFile // l has a temporary name
+	var written localFile // l.file has a temporary name, so open the object to learn its final path
 
 	r, err := bucket.NewRangeReader(ctx, key, 0, 0, &blob.ReaderOptions{BeforeRead: written.capture})
 	if err != nil {

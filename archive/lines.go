@@ -20,7 +20,7 @@ const (
 // lineReader reads the rows of an object. It needs as much memory as the longest row that is wanted.
 type lineReader struct {
 	buf    *bufio.Reader
-	number int // of the current line
+	number int // the number of the current line
 }
 
 func newLineReader(r io.Reader) *lineReader {
@@ -81,7 +81,7 @@ func (l *line) checkHeader() error {
 
 // peekKey reads the key at the position where [lineWriter] puts it, so that rows that are not wanted need no decoding.
 func (l *lineReader) peekKey() (key inbox.Key, ok bool) {
-	const before, length = `{"key":"`, 36
+	const before, length = `{"key":"`, 36 // a key is written as a UUID of 36 characters
 
 	if l.number == 1 {
 		return key, false // the first line is a header

@@ -61,7 +61,7 @@ func checkExists(ctx context.Context, bucket *blob.Bucket) error {
 
 	switch {
 	case gcerrors.Code(err) == gcerrors.PermissionDenied:
-		return nil // so the bucket exists
+		return nil // a denial shows that the bucket exists
 	case err != nil:
 		return err
 	case !exists:

@@ -41,7 +41,7 @@ func clampTime(t time.Time) time.Time {
 	}
 }
 
-// spanOf returns the span of at least one row.
+// spanOf returns the span of the rows, which must not be empty.
 func spanOf(rows []inbox.Entry) span {
 	times := make([]time.Time, len(rows))
 	for i := range rows {
@@ -95,7 +95,8 @@ func rootFolder(prefix string) folder {
 	return folder{key: prefix, from: earliest, until: latest.Add(time.Millisecond)}
 }
 
-// sub returns the folder with a key inside f, if it belongs to the archive.
+// sub returns the subfolder of f that has this key. It returns false if the name is not a year, month or day of the
+// archive.
 func (f folder) sub(key string) (folder, bool) {
 	if f.depth == dayDepth {
 		return folder{}, false

@@ -37,8 +37,8 @@ type matcher struct {
 	timesKnown bool
 
 	keys map[inbox.Key]bool
-	// untimedHashes find the rows that the legacy format archived under a timed key, although their event is untimed
-	// today.
+	// untimedHashes has the hashes of the queried keys that contain no time. The legacy format may have archived the
+	// same events under keys that do contain a time.
 	untimedHashes map[[10]byte]bool
 
 	// isEvent says that consumer, source and id are all set, so the query names one event. The event's key equals
@@ -117,6 +117,7 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 	t := key.Time()
 	isTimed := !t.IsZero()
 
+	// A timed key has 6 bytes of time, followed by 10 bytes of the event's hash.
 	isTimedKeyOfEvent := isTimed && [10]byte(key[6:]) == [10]byte(m.timed[6:])
 	if m.isEvent && key != m.untimed && !isTimedKeyOfEvent {
 		return false
@@ -152,7 +153,7 @@ func hashIn(key inbox.Key) [10]byte {
 		return [10]byte(key[:10])
 	}
 
-	key[6] |= 0x80
+	key[6] |= 0x80 // an untimed key always has the top bit of its hash set
 
 	return [10]byte(key[6:])
 }

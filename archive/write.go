@@ -69,7 +69,7 @@ func (a *Archive) put(ctx context.Context, key string, rows []inbox.Entry) error
 	}
 
 	if err != nil {
-		cancel() // before closing, which would create an object with what was written
+		cancel() // otherwise Close would create an object from the partial data
 		_ = w.Close()
 
 		return err

@@ -139,8 +139,9 @@ func NewCommandProcessor(
 	return newCommandProcessor(ib, router, config, nil, opts)
 }
 
-// NewRequestProcessor is [NewCommandProcessor] for the handlers of Watermill's requestreply component, whose backends
-// must use the replies argument as their Publisher. It also accepts ordinary command handlers.
+// NewRequestProcessor works like [NewCommandProcessor], and also supports the handlers of Watermill's requestreply
+// component, whose backends must use the replies argument as their Publisher. It also accepts ordinary command
+// handlers.
 func NewRequestProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, replies *Replies,
 	opts ...inbox.SubscriberOption,
 ) (*cqrs.CommandProcessor, error) {

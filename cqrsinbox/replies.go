@@ -74,7 +74,7 @@ var errAcked = errors.New("the command failed, and AckCommandErrors hid the erro
 // collect runs inside the transaction, and returns the replies as outputs for the inbox to store.
 func (r *Replies) collect(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		if msg.Metadata.Get(requestreply.OperationIDMetadataKey) == "" {
+		if msg.Metadata.Get(requestreply.OperationIDMetadataKey) == "" { // an ordinary command expects no reply
 			return h(msg)
 		}
 

@@ -27,7 +27,7 @@ type routes struct {
 	marshaler cqrs.CommandEventMarshaler
 	opts      []inbox.SubscriberOption
 
-	inside, outside []message.HandlerMiddleware // of the transaction, innermost first
+	inside, outside []message.HandlerMiddleware // these run inside and outside the transaction, innermost first
 
 	mu     sync.RWMutex // handlers can be added while the router runs
 	byName map[string]route
@@ -153,4 +153,5 @@ func (m frontMarshaler) NameFromMessage(msg *message.Message) string {
 	return m.CommandEventMarshaler.NameFromMessage(msg) // a middleware has replaced the context
 }
 
+// Unmarshal does nothing, because the back processor decodes the message inside the transaction.
 func (frontMarshaler) Unmarshal(*message.Message, any) error { return nil }

@@ -51,7 +51,7 @@ func startConsumer(t testing.TB, env *Env, h message.HandlerFunc) *consumer {
 // stop ignores errors, since nothing is in flight.
 func (c *consumer) stop() {
 	_ = c.router.Close()
-	<-c.ended //nolint:errcheck // for the same reason
+	<-c.ended //nolint:errcheck // nothing is in flight
 }
 
 // delivery is the result of delivering one copy of a message.
@@ -102,7 +102,7 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 				err = errors.New("the handler ended its goroutine, as t.Fatal and t.FailNow do: " +
 					"return an error instead")
 
-				msg.Nack() // the router does not
+				msg.Nack() // the router does not nack after runtime.Goexit
 			}
 
 			tr.reported <- delivery{published: tr.history.endDelivery(outputs, err), outputs: outputs, err: err}

@@ -24,7 +24,7 @@ type Env struct {
 	Inbox *inbox.Inbox
 
 	faults    *faults
-	publisher message.Publisher // of Inbox
+	publisher message.Publisher // a result of Inbox.Publisher, see deletePublished
 	histories *sync.Map         // *history by inbox.Key
 }
 

@@ -18,7 +18,7 @@ var (
 // busy database in its Code, and MySQL a deadlock in its Number.
 type conflict struct{ Number uint16 }
 
-const deadlock = 1213
+const deadlock = 1213 // MySQL's ER_LOCK_DEADLOCK
 
 func (conflict) Error() string    { return "inboxtest: injected conflict with another transaction" }
 func (conflict) SQLState() string { return "40001" }
@@ -47,7 +47,7 @@ type faults struct {
 
 // handlerRun is what a handler did in its latest run.
 type handlerRun struct {
-	statements int    // sent in the transaction
+	statements int    // the number of statements sent in the transaction
 	failed     string // the statement that was made to fail
 	endedTx    bool   // the handler committed or rolled back
 
@@ -116,8 +116,8 @@ func (f *faults) latestRun() handlerRun {
 	return f.run
 }
 
-// onExecution is onStatement for a statement that runs. It refuses a write that cannot join the handler's transaction,
-// which could otherwise wait for the handler's locks.
+// onExecution is called when a statement is executed rather than prepared. It calls onStatement, and also refuses a
+// write that cannot join the handler's transaction, which could otherwise wait for the handler's locks.
 func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	if err := f.onStatement(c, query); err != nil {
 		return err

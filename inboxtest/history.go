@@ -78,7 +78,8 @@ func (e *Env) startHistory(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// continueHistory is the hook for duplicates. After the handler has run, a duplicate is an event nested in the handler.
+// continueHistory is the hook for duplicates. It attaches the delivery to its event's earlier history. A duplicate that
+// is reported after the handler has started belongs to a nested event, and is ignored.
 func (e *Env) continueHistory(ctx context.Context, ev inbox.Event) {
 	if tr, ok := ctx.Value(trailKey{}).(*trail); ok && !tr.ranHandler {
 		h, _ := e.histories.LoadOrStore(inbox.KeyOf(ev), tr.history)

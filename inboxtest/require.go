@@ -69,8 +69,8 @@ type requirement struct {
 
 	endContext bool // cancel the message's context before the handler gets it
 	runs       int
-	err        error              // of the handler's latest run
-	outputs    []*message.Message // of the handler's latest run
+	err        error              // the error of the handler's latest run
+	outputs    []*message.Message // the outputs of the handler's latest run
 	firstRun   handlerRun
 	committed  bool
 	published  []string // the UUIDs that a delivery returned first
@@ -99,10 +99,10 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 	}
 
 	if r.runs == 1 {
-		defer func() { r.firstRun = r.env.faults.latestRun() }() // also after a panic, as of sqlx's MustExec
+		defer func() { r.firstRun = r.env.faults.latestRun() }() // also runs after a panic, such as from MustExec
 	}
 
-	r.err = errPanicked
+	r.err = errPanicked // overwritten below unless the handler panics
 	r.outputs, r.err = r.handler(msg)
 
 	if r.err == nil && r.afterWork != nil {
@@ -178,7 +178,8 @@ func (r *requirement) deliverFailing(statement int) (effect int, failed string) 
 	return effect, failed
 }
 
-// refuseCommit also causes a conflict, after which the inbox calls the handler again in the same delivery.
+// refuseCommit fails two commits. The first fails with a conflict, after which the inbox calls the handler again in the
+// same delivery.
 func (r *requirement) refuseCommit() {
 	r.t.Helper()
 	r.env.faults.arm(plan{commits: []error{conflict{deadlock}, errInjected}})
@@ -225,7 +226,8 @@ func (r *requirement) deliverAtOnce() {
 	}
 }
 
-// deliverAgain publishes the returned messages with its first delivery. Later deliveries return only replies.
+// deliverAgain delivers duplicates one by one. The first delivery publishes the returned messages. Later deliveries
+// return only replies.
 func (r *requirement) deliverAgain() {
 	r.t.Helper()
 

@@ -14,10 +14,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// Pool is [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as sqlc's DBTX. With the
-// context of a handler, its statements run in the event's transaction and Begin sets a savepoint. With any other
-// context, it delegates to the underlying pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is
-// safe for concurrent use.
+// Pool is the equivalent of [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as
+// sqlc's DBTX. With the context of a handler, its statements run in the event's transaction and Begin sets a savepoint.
+// With any other context, it delegates to the underlying pool. The rules of [inbox.Inbox.DB] apply, and a handler may
+// use both. It is safe for concurrent use.
 //
 // In a handler, the results of SendBatch are buffered, and the Conn method of rows and transactions returns nil. The
 // following return errors there: a batch with BeginTx, the options BeginQuery and CommitQuery, large objects, and a
@@ -103,7 +103,7 @@ func (p *Pool) beginReal(ctx context.Context, t *poolTx, opts pgx.TxOptions) (er
 type poolTx struct {
 	statements
 
-	savepoint *bridge.Scope // or nil
+	savepoint *bridge.Scope // nil for a real transaction
 	real      pgx.Tx        // closedTx if there is a savepoint
 }
 
@@ -156,7 +156,7 @@ func (t *poolTx) Rollback(ctx context.Context) error {
 	return asPgxError(t.savepoint.Rollback())
 }
 
-// asPgxError translates the error that pgx's users expect from a deferred Rollback.
+// asPgxError translates sql.ErrTxDone to pgx.ErrTxClosed, which pgx's users expect from a deferred Rollback.
 func asPgxError(err error) error {
 	if err == sql.ErrTxDone { //nolint:errorlint // a wrapped error says more, and is not expected
 		return pgx.ErrTxClosed

@@ -17,7 +17,7 @@ type loan struct {
 	conn    querier
 	pid     int64
 	bypass  *bridge.Bypass
-	release func() // may be called again
+	release func() // returns the connection; safe to call more than once
 }
 
 // watch calls send, and cancels its statement if that waits for the handler's locks.
@@ -173,11 +173,11 @@ type borrowedResults struct {
 	pgx.BatchResults
 
 	loan loan
-	err  error // from watching the SendBatch call
+	err  error // the error from watching the SendBatch call
 }
 
 func (r *borrowedResults) watch(read func() error) error {
-	err := r.loan.watch(read) // also after an error, because read may close the results
+	err := r.loan.watch(read) // read also after an error, because read may close the results
 
 	return cmp.Or(r.err, err)
 }

@@ -20,10 +20,10 @@ type poolRows struct {
 	scope  *bridge.Scope
 	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
 	fields []pgconn.FieldDescription
-	types  *pgtype.Map // the connection's, which is not safe for concurrent use
+	types  *pgtype.Map // the connection's type map, which is not safe for concurrent use
 
 	// Guarded by the cursor, because another goroutine may buffer the rows.
-	source   pgx.Rows // nil after its end
+	source   pgx.Rows // nil once it is read to the end or closed
 	buffered [][][]byte
 	tag      pgconn.CommandTag
 
@@ -184,7 +184,7 @@ func (r *poolRows) Values() ([]any, error) {
 			known, ok := r.types.TypeForOID(field.DataTypeOID)
 
 			switch {
-			case raw == nil:
+			case raw == nil: // SQL NULL stays nil
 			case ok:
 				values[i], err = known.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
 			case field.Format == pgx.TextFormatCode:
@@ -228,7 +228,7 @@ func (f firstRow) Scan(dest ...any) error {
 // callbacks may send statements.
 type bufferedResults struct {
 	queued   []*pgx.QueuedQuery
-	received []*poolRows // up to the first error
+	received []*poolRows // the results up to the first error
 	next     int
 	err      error
 }

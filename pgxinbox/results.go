@@ -5,7 +5,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// resultOf calls fn through a wrapper that knows only errors. It returns the result of fn and the error of the wrapper.
+// resultOf calls fn through a wrapper that passes on only an error. It returns the result of fn and the error of the
+// wrapper.
 func resultOf[T any](wrapper func(func() error) error, fn func() (T, error)) (result T, err error) {
 	err = wrapper(func() (err error) {
 		result, err = fn()

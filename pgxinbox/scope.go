@@ -12,7 +12,7 @@ import (
 
 // scope is where statements run: in the handler's transaction, or in a savepoint of it.
 type scope struct {
-	ctx   context.Context // of the handler, which leads to the transaction
+	ctx   context.Context // the handler's context, which carries the transaction
 	ended bool            // whether this savepoint has ended
 }
 
@@ -41,7 +41,7 @@ func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 	return inbox.Raw(s.ctx, inOpenTx(fn))
 }
 
-// onConn is [scope.withConn] for a function that has a result.
+// onConn calls send through [scope.withConn], and returns its result.
 func onConn[T any](s *scope, send func(conn *pgx.Conn) (T, error)) (result T, err error) {
 	err = s.withConn(func(conn *pgx.Conn) (err error) {
 		result, err = send(conn)

@@ -59,7 +59,7 @@ type tx struct {
 
 	scope     *scope
 	conn      *pgx.Conn
-	savepoint string // its name; "" for the transaction itself
+	savepoint string // the savepoint's name; "" for the transaction itself
 }
 
 // savepoints numbers the savepoints of all transactions, to keep their names unique. PostgreSQL allows two savepoints

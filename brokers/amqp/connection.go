@@ -24,7 +24,7 @@ type connection struct {
 	nodes  []node
 	logger watermill.LoggerAdapter
 
-	open      context.Context // ends with close
+	open      context.Context // cancelled by the method close
 	markClose context.CancelFunc
 
 	mu       sync.Mutex // guards what follows
@@ -33,7 +33,8 @@ type connection struct {
 	nextNode int // the node after the current one, so that a failed node is tried last
 }
 
-// dialing is one round over the nodes. All callers that need a connection meanwhile share its result.
+// dialing is one attempt to connect, which tries each node at most once. All callers that need a connection meanwhile
+// share its result.
 type dialing struct {
 	done chan struct{}
 	conn *amqp.Connection
@@ -212,6 +213,7 @@ func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
 	kept.Properties = maps.Clone(kept.Properties)                                 // the client adds its capabilities
 	kept.SASL = slices.Clone(kept.SASL)
 
+	// The anonymous structs hide the types from the client, so that it does not blank the passwords.
 	for i, auth := range kept.SASL {
 		switch auth := auth.(type) {
 		case *amqp.PlainAuth:

@@ -33,9 +33,11 @@ const (
 	// redeliveryTimeout is how long an ordering key waits for a requeued message. After that, another consumer probably
 	// has it.
 	redeliveryTimeout = 5 * time.Second
-	// reopenPause is the same as in Watermill's subscriber, in case the server closes a channel again and again.
+	// reopenPause is the same as in Watermill's subscriber. It prevents a busy loop if the server closes a channel
+	// again and again.
 	reopenPause = 100 * time.Millisecond
-	// closeTimeout is how long running handlers have at the end. Their contexts end after closeGrace.
+	// closeTimeout is how long running handlers have to finish when the subscription ends. Their contexts end after
+	// closeGrace.
 	closeTimeout = 30 * time.Second
 	closeGrace   = 10 * time.Second
 )
@@ -49,7 +51,7 @@ type consumer struct {
 	health        *health.Subscription
 	fields        watermill.LogFields
 	values        context.Context // provides the values of messages' contexts
-	closeRequeues atomic.Bool     // closing the channel, which comes next, requeues all messages in their order
+	closeRequeues atomic.Bool     // the channel is about to close, which will requeue all messages in order
 }
 
 func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
@@ -172,8 +174,8 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	return l, nil
 }
 
-// logOtherConsumers logs that the queue has other consumers. It is no error: the server tells how many they are, but
-// not who, and instances of one service share a queue on purpose.
+// logOtherConsumers logs that the queue has other consumers. That is not an error: the server reports only their
+// number, and instances of one service share a queue on purpose.
 func (c *consumer) logOtherConsumers(ctx context.Context) {
 	declared, err := c.connection.inspect(ctx, c.params.QueueName)
 	if err != nil { // the user may lack the permission
@@ -192,7 +194,7 @@ func (c *consumer) run(ctx context.Context, l link) {
 	defer c.subscription.Close()
 	defer c.health.End()
 
-	context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
+	context.AfterFunc(ctx, c.health.End) // report the end at once, even while handlers still run
 
 	for {
 		c.consume(ctx, l)
@@ -340,7 +342,7 @@ func (c *consumer) cancel(l link) {
 		return
 	}
 
-	for delivered := range l.deliveries { // until the client closes it
+	for delivered := range l.deliveries { // the client closes this Go channel after the cancellation
 		c.delivery(delivered).Return()
 	}
 }

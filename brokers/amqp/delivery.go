@@ -19,7 +19,7 @@ type delivery struct {
 	*consumer
 	delivered amqp.Delivery
 	received  time.Time
-	failures  int // of a retained message, which the server has not counted
+	failures  int // how often the message has failed in this process; the server has not counted these failures
 }
 
 func (c *consumer) delivery(delivered amqp.Delivery) prefetch.Delivery {

@@ -15,7 +15,7 @@
 // Watermill's subscriber delivers the next message only after the previous one was acked, whatever its Qos says.
 // [NewSubscriber] takes the same configuration, but keeps up to 256 messages in flight ([WithPrefetch]):
 //
-//	queue := wmamqp.GenerateQueueNameTopicNameWithSuffix("billing") // of this consumer
+//	queue := wmamqp.GenerateQueueNameTopicNameWithSuffix("billing") // the queue of this consumer
 //	sub, err := amqp.NewSubscriber(wmamqp.NewDurablePubSubConfig(uri, queue), logger)
 //
 // It works with any handler, with or without an inbox. Like Watermill's subscriber, it delivers at least once.

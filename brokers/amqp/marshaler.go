@@ -55,7 +55,7 @@ func (m Marshaler) Unmarshal(delivery amqp.Delivery) (*message.Message, error) {
 
 	uuidKey := cmp.Or(m.MessageUUIDHeaderKey, wmamqp.DefaultMessageUUIDHeaderKey)
 
-	// Before PreprocessDelivery, as in the embedded marshaler.
+	// Read the UUID before PreprocessDelivery runs, as the embedded marshaler does.
 	uuid := text(delivery.Headers[uuidKey])
 
 	if m.PreprocessDelivery != nil {

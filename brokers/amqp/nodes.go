@@ -85,7 +85,7 @@ func (n node) dial(ctx context.Context, config amqp.Config) (*amqp.Connection, e
 		dial = func(network, addr string) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, addr) }
 	}
 
-	keepSocket := func() bool { return true } // otherwise the end of ctx closes the socket
+	keepSocket := func() bool { return true } // unless this is called, the end of ctx closes the socket
 
 	config.Dial = func(network, addr string) (net.Conn, error) {
 		socket, err := dial(network, addr)
@@ -95,7 +95,7 @@ func (n node) dial(ctx context.Context, config amqp.Config) (*amqp.Connection, e
 
 		return socket, err
 	}
-	config.TLSClientConfig = config.TLSClientConfig.Clone() // since the client adds the host's name
+	config.TLSClientConfig = config.TLSClientConfig.Clone() // the client writes the host's name into it
 
 	conn, err := amqp.DialConfig(n.url, config)
 	if err == nil && keepSocket() {

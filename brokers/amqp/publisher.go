@@ -112,7 +112,7 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 		p.declared.Delete(topic)
 	}
 
-	if err != nil && c.channel != nil { // its pending returns must not fail the next batch
+	if err != nil && c.channel != nil { // messages that the server returns late must not fail the next batch
 		_ = c.channel.Close()
 	}
 
@@ -195,7 +195,7 @@ func (c *publishChannel) send(topic string, batch []*message.Message, frameSize 
 		}
 
 		confirmations[i], err = c.channel.PublishWithDeferredConfirm(topic, "", mandatory, immediate, publishing)
-		if errors.Is(err, amqp.ErrClosed) { // because of an earlier message
+		if errors.Is(err, amqp.ErrClosed) { // an earlier message has made the server close the channel
 			return c.explainClose()
 		}
 
@@ -225,7 +225,8 @@ func (c *publishChannel) explainNack() error {
 	return errors.New("the server refused a message: a queue is full or unavailable")
 }
 
-// explainClose waits for the reason of a closed channel, which the client reports after marking the channel.
+// explainClose returns why the channel was closed. It has to wait, because the client first marks the channel as closed
+// and then reports the reason.
 func (c *publishChannel) explainClose() error {
 	if err := <-c.closed; err != nil {
 		return err

@@ -63,7 +63,7 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 
 	var firstRefusal error
 
-	compared := false
+	compared := false // the server has compared a declaration with an existing queue
 
 	for _, q := range []queue{want, classic} {
 		for range mostProperties {
@@ -149,11 +149,12 @@ func parseDifference(err error) (difference, bool) {
 		return d, value != nil
 	}
 
+	// Only one of the two groups has matched, depending on the server's wording.
 	current := value[2] + value[3]
 	number, notNumber := strconv.ParseInt(current, 10, 64)
 
 	switch {
-	case d.property == deadLetterArg || d.property == deadLetterKeyArg:
+	case d.property == deadLetterArg || d.property == deadLetterKeyArg: // names are strings, even "1" or "true"
 		d.current = current
 	case notNumber == nil:
 		d.current = number

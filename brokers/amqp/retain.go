@@ -8,9 +8,10 @@ import (
 
 const (
 	deliveryCountHeader = "x-delivery-count"
-	// retainTimeout is how long a failing message is retained if the configuration has no delivery limit. The queue may
-	// still have one, from a policy or by default. After consumer_timeout, 30 minutes by default, the server would
-	// count a delivery for every message that waits behind the failing one, and would finally drop them all.
+	// retainTimeout is how long a failing message is retained (retried in this process) if the configuration has no
+	// delivery limit. The queue may still have one, from a policy or by default. After consumer_timeout, 30 minutes by
+	// default, the server would count a delivery for every message that waits behind the failing one, and would finally
+	// drop them all.
 	retainTimeout = 25 * time.Minute
 )
 

@@ -34,6 +34,7 @@ type Subscriber struct {
 	durable    *preset.Consumer // set by NewDurableSubscriber
 }
 
+// keyed tells the inbox whether messages have ordering keys. The alias keeps the embedded field unexported.
 type keyed = prefetch.Keyed
 
 var (
@@ -89,6 +90,7 @@ func NewSubscriber(
 		lifetime:   prefetch.NewLifetime(),
 	}
 
+	// Open a channel now, so that a wrong URL or password fails here instead of in Subscribe.
 	channel, err := s.connection.channel(context.Background())
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)

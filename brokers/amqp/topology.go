@@ -38,7 +38,7 @@ type topology struct {
 
 	mu                  sync.Mutex // held during requests; guards what follows
 	queue               queue      // the last known properties, with which a deleted queue is created again
-	ensured             bool       // all parts have existed
+	ensured             bool       // ensure has succeeded before, so a part that is missing now was deleted
 	weaknesses, logged  string
 	mayInspect, mayBind bool // the server logs each refusal, so periodic checks do not repeat refused requests
 	checkInterval       time.Duration
@@ -238,8 +238,8 @@ func (t *topology) restoreRoute(ctx context.Context) error {
 	return nil
 }
 
-// declareFanout returns a request that declares a topic's exchange. An existing exchange may have an alternate
-// exchange, which the server compares last.
+// declareFanout returns a request that declares a topic's exchange. It accepts an existing exchange that has an
+// alternate exchange: the server compares that property last, so all other properties match.
 func declareFanout(name string) func(*amqp.Channel) error {
 	return func(channel *amqp.Channel) error {
 		err := channel.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil)

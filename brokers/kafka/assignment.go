@@ -37,7 +37,7 @@ type assignment struct {
 	stamp, previousStamp topicStamp   // written by Setup
 	offsets              groupOffsets // written by Setup
 
-	marked    chan struct{} // signals that something is marked
+	marked    chan struct{} // signals that an offset is marked for the next commit
 	committed sync.WaitGroup
 
 	mu       sync.Mutex
@@ -161,7 +161,7 @@ func (a *assignment) takeSource(
 
 // Cleanup waits for the last commit.
 func (a *assignment) Cleanup(sarama.ConsumerGroupSession) error {
-	for _, src := range a.reserved { // in case ConsumeClaim was not called for some
+	for _, src := range a.reserved { // in case ConsumeClaim was not called for some partitions
 		src.Drop(errRevoked)
 	}
 
@@ -190,6 +190,7 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 
 	var first int64
 
+	// A negative offset is OffsetNewest or OffsetOldest, which means that the group has no valid offset.
 	if claim.InitialOffset() < 0 {
 		first, err = a.resolveStartOffset(session, claim, offsets)
 		if err != nil {
@@ -334,7 +335,7 @@ func (a *assignment) waitForRoom(
 			if src.Offer(entry) {
 				return true
 			}
-		case <-full: // once
+		case <-full: // fires only once, so Resume is deferred only once
 			partitions := map[string][]int32{a.topic: {partition}}
 
 			a.group.Pause(partitions)

@@ -21,12 +21,12 @@ func checkTopicAndGroup(client sarama.Client, topic, group string) error {
 	}
 
 	if err != nil {
-		return nil //nolint:nilerr // a coordinator may be on its way
+		return nil //nolint:nilerr // the group may get a coordinator later
 	}
 
 	answer, err := coordinator.DescribeGroups(&sarama.DescribeGroupsRequest{Groups: []string{group}})
 	if err != nil {
-		return nil //nolint:nilerr // joining will tell
+		return nil //nolint:nilerr // joining the group reports a lasting problem
 	}
 
 	for _, description := range answer.Groups {

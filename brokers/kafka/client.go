@@ -22,7 +22,7 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	}
 
 	own := *config
-	if own.ApiVersionsRequest { // otherwise the first request may take long
+	if own.ApiVersionsRequest { // without it, even a healthy broker may take long to answer the first request
 		own.Net.Proxy.Enable = true
 		own.Net.Proxy.Dialer = &handshakeGuard{dial: dial, timeout: max(config.Net.DialTimeout, minHandshakeTimeout)}
 	}

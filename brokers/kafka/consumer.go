@@ -29,7 +29,7 @@ type consumer struct {
 	health     *health.Subscription
 	errorKinds errorKinds
 	refusal    atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
-	lastStamp  topicStamp            // of the previous session; belongs to the goroutine of run
+	lastStamp  topicStamp            // the previous session's stamp; only the goroutine of run uses it
 }
 
 // minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered
@@ -59,7 +59,7 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields water
 func (c *consumer) run(ctx context.Context, client sarama.Client) {
 	c.consume(ctx, client)
 
-	for wait.Sleep(ctx, c.config.ReconnectRetrySleep) { // at once with NoSleep, which is negative
+	for wait.Sleep(ctx, c.config.ReconnectRetrySleep) { // NoSleep is negative, so it causes no pause
 		if client := c.connect(ctx); client != nil {
 			c.consume(ctx, client)
 		}
@@ -157,9 +157,9 @@ func (c *consumer) runSession(
 	return group.Consume(sessionCtx, []string{c.topic}, revocationWatcher{handler, c.logClientError})
 }
 
-// handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time
-// that the group waits for this member, and that members which are joining wait for the group's answer. The rest is for
-// noticing the rebalance and committing offsets.
+// handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends. It is half of the
+// shorter of two timeouts: how long the group waits for this member, and how long a joining member waits for the
+// group's answer. The rest is for noticing the rebalance and committing offsets.
 func (c *consumer) handlerTimeout() time.Duration {
 	config := c.config.OverwriteSaramaConfig
 

@@ -19,7 +19,8 @@ var (
 	recordKey    = keyOf(wmkafka.MessageKeyFromCtx)
 )
 
-// An inbox stores these values with a message, so that its retries have them too. The names are stored data.
+// An inbox stores these values with a message, so that its retries have them too. The names are stored in the database,
+// so they must not change.
 func init() {
 	bridge.StoreContextValue[int32]("kafka.partition", partitionKey)
 	bridge.StoreContextValue[int64]("kafka.offset", offsetKey)

@@ -26,7 +26,8 @@ func EventID(msg *message.Message) string {
 //
 // It returns "" for a message without any of these ids, so the inbox does not handle it.
 func DebeziumEventID(msg *message.Message) string {
-	// In this order, because a handler may copy the header "id" to several outputs, which have UUIDs of their own.
+	// The default id comes first, because a handler may copy the header "id" to several outputs, which have UUIDs of
+	// their own.
 	return cmp.Or(bridge.DefaultEventID(msg), msg.Metadata["id"])
 }
 
@@ -43,7 +44,7 @@ func Coordinates(msg *message.Message) string {
 	partition, hasPartition := wmkafka.MessagePartitionFromCtx(ctx)
 	offset, hasOffset := wmkafka.MessagePartitionOffsetFromCtx(ctx)
 
-	// A producer cannot write to the context.
+	// Prefer the context: a producer can set metadata, but cannot write to the context.
 	if topic != "" && hasPartition && hasOffset {
 		return coordinates(topic, partition, offset)
 	}

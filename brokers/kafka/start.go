@@ -101,7 +101,7 @@ func (a *assignment) resolveStartOffset(
 	case committed != nil:
 		bridge.LogError(a.logger, "kafka-truncated-partition", errTruncated,
 			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
-	case first >= end:
+	case first >= end: // no existing record will be read, so there is nothing to log
 	case offsets.inherited():
 		bridge.LogError(a.logger, "kafka-missing-offset", errNoOffset,
 			fields.Add(watermill.LogFields{"records": end - first}))

@@ -39,6 +39,7 @@ type Subscriber struct {
 	hasStarted atomic.Bool // a Subscribe has succeeded
 }
 
+// keyed tells the inbox whether messages have ordering keys. The alias keeps the embedded field unexported.
 type keyed = prefetch.Keyed
 
 var (
@@ -183,11 +184,11 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	s.hasStarted.Store(true)
 
 	run := func(ctx context.Context) {
-		context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
+		context.AfterFunc(ctx, c.health.End) // report the end at once, even while handlers still run
 		c.run(ctx, client)
 		c.health.End()
 
-		if static != "" { // before the channel of messages is closed: after that, another Subscribe may follow
+		if static != "" { // unlock first: another Subscribe may follow as soon as the message channel is closed
 			s.member.Unlock()
 		}
 
@@ -232,7 +233,7 @@ func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic s
 
 // Ready returns nil if every subscription can read its partitions. Use it in a readiness probe, with a deadline in ctx.
 // It returns an error while a subscription cannot reach its group, while its topic is missing or forbidden, while one
-// of its partitions has no leader, after the last subscription has ended, and after Close. A rebalance is no error.
+// of its partitions has no leader, after the last subscription has ended, and after Close. A rebalance is not an error.
 //
 // Subscriptions check their topic every 5 s, and notice a frozen broker after Net.ReadTimeout. Before the first
 // Subscribe, Ready connects to a broker.
@@ -250,7 +251,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 
 func (s *Subscriber) ping() error {
 	config := *s.config.OverwriteSaramaConfig
-	config.Metadata.Full = true
+	config.Metadata.Full = true // makes the new client contact a broker at once
 	config.Metadata.Retry.Max = 0
 
 	client, err := newClient(s.config.Brokers, &config)

@@ -68,7 +68,7 @@ func (Unmarshaler) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, 
 	return msg, nil
 }
 
-// coordinates are unambiguous, because names of topics contain no slash.
+// coordinates returns "topic/partition/offset". That is unambiguous, because names of topics contain no slash.
 func coordinates(topic string, partition int32, offset int64) string {
 	return topic + "/" + strconv.FormatInt(int64(partition), 10) + "/" + strconv.FormatInt(offset, 10)
 }

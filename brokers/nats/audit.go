@@ -18,7 +18,7 @@ type audit struct {
 	logger watermill.LoggerAdapter
 	fields watermill.LogFields
 
-	filters []string // of the consumer at the start
+	filters []string // the consumer's filters when the audit began
 	skips   *skipDetector
 	warned  string // the hazards that were logged last
 }
@@ -38,8 +38,9 @@ func (c *consumer) newAudit() audit {
 	}
 }
 
-// review takes the server's latest reports, and why the subscription has refused the consumer's settings, if it has.
-// stream is nil if it cannot be looked up. review returns an error if no new message can arrive.
+// review logs the hazards and skipped messages that the server's latest reports show. unfit is a problem that the
+// caller has found with the consumer, or nil. stream is nil if it cannot be looked up. review returns an error if no
+// new message can arrive.
 func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unfit error) error {
 	var text string
 

@@ -38,7 +38,7 @@ type link struct {
 // other.
 type catchUp struct {
 	link         link
-	stream, name string // of the server's consumer
+	stream, name string // these identify the server's consumer
 	last         uint64 // the number of the link's latest delivery
 	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
 
@@ -92,7 +92,7 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 }
 
 // trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
-// elsewhere. Call finishArrival when the message has its place.
+// elsewhere. Call finishArrival once the message has been queued, withheld or dropped.
 func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
 	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
 

@@ -69,7 +69,7 @@ func presetOptions() []nats.Option {
 type clientEvents struct {
 	logger watermill.LoggerAdapter
 	next   atomic.Pointer[disconnect]
-	logged preset.LogLimit // of asynchronous errors, which can occur for every message
+	logged preset.LogLimit // limits the logging of asynchronous errors, which can occur for every message
 }
 
 // disconnect is the next loss of the connection.
@@ -106,7 +106,7 @@ func (e *clientEvents) install(o *nats.Options) {
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
 		denied := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) ||
-			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // its caller reports it
+			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // the code that sent the request reports it
 
 		if !broken && !denied && e.logged.Due(nil, time.Now()) {
 			bridge.LogError(e.logger, "nats-client-error", err, nil)

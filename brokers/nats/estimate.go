@@ -18,13 +18,13 @@ const (
 // members of a queue group, but it numbers the deliveries to all of them. The average gap between the numbers that
 // one member sees is therefore the number of other members.
 type shareEstimate struct {
-	lastNumber     uint64  // of the latest delivery
+	lastNumber     uint64  // the number of the latest delivery
 	otherMembers   float64 // the average gap
-	quietIntervals int     // since the latest delivery, up to a second
+	quietIntervals int     // intervals since the latest delivery, up to a second
 	recentStarts   int     // messages that have entered the window in about the last second
 }
 
-// noteDelivery takes the number of a delivery.
+// noteDelivery updates the estimate with a delivery's sequence number in the consumer.
 func (e *shareEstimate) noteDelivery(number uint64) {
 	if e.lastNumber > 0 && number > e.lastNumber { // a recreated consumer counts from 1
 		gap := float64(min(number-e.lastNumber-1, maxGap))
@@ -53,8 +53,8 @@ func (e *shareEstimate) reserve() int { return max(e.recentStarts, 1) }
 // subscription then returns a message to cause one.
 func (e *shareEstimate) needsProbe() bool { return e.quietIntervals == intervalsPerSecond }
 
-// mayHaveSurplus reports whether it is worth asking the server for its count. Of the held messages, waiting are not in
-// the window yet.
+// mayHaveSurplus reports whether it is worth asking the server for its count. held is the number of the subscription's
+// unacked messages, and waiting is how many of them are not in the window yet.
 func (e *shareEstimate) mayHaveSurplus(held, waiting int) bool {
 	if waiting <= e.reserve() {
 		return false

@@ -74,7 +74,7 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 		return err
 	}
 
-	if denial := denialOf(s.conn, h.subject); denial != nil { // the lookup has flushed the answer to the subscription
+	if denial := denialOf(s.conn, h.subject); denial != nil { // a denial arrives before the lookup's answer
 		return fmt.Errorf("%w: %w", errUpdateRefused, denial)
 	}
 
@@ -114,7 +114,8 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 	return nil
 }
 
-// updateSubject returns the subject that the client would use, which is the subject that permissions name.
+// updateSubject returns the API subject for updating a consumer. It must be the subject that the client would use,
+// because the user's permissions name that subject.
 func (s *Subscriber) updateSubject(info *nats.ConsumerInfo) string {
 	var major, minor int
 

@@ -13,7 +13,7 @@ import (
 type frontier struct {
 	sub    *nats.Subscription
 	newest uint64 // the highest stream sequence that sub has received
-	hadGap bool   // since newest
+	hadGap bool   // a delivery number has been skipped since newest arrived
 }
 
 // advance records a delivery, and reports whether it overtakes a message that was delivered elsewhere.

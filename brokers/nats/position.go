@@ -30,7 +30,7 @@ func ackFloorOf(info *nats.ConsumerInfo) uint64 {
 	return info.AckFloor.Stream
 }
 
-// observe takes a report of the server, which may be older than the latest acks.
+// observe updates the position from a report of the server, which may be older than the latest acks.
 func (p *position) observe(info *nats.ConsumerInfo) {
 	floor := ackFloorOf(info)
 	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 { // the first delivery is unacked
@@ -51,7 +51,7 @@ func (p *position) observe(info *nats.ConsumerInfo) {
 	}
 }
 
-// ack takes the ack of a message's first delivery. First deliveries are in the order of the stream.
+// ack records the ack of a message's first delivery. First deliveries are in the order of the stream.
 func (p *position) ack(sequence nats.SequencePair) {
 	if p.next == 0 || sequence.Consumer < p.next {
 		return

@@ -141,7 +141,7 @@ func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.
 	unacknowledged := isTimeout(err) || errors.Is(err, nats.ErrInvalidJSAck)
 
 	switch {
-	case errors.Is(err, nats.ErrNoStreamResponse):
+	case errors.Is(err, nats.ErrNoStreamResponse): // no stream has answered, so create the stream below
 	case unacknowledged && conn.IsConnected() && denialOf(conn, `"`+msg.Subject) == nil:
 		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens.
 		if _, lookupErr := js.StreamNameBySubject(msg.Subject); !errors.Is(lookupErr, nats.ErrNoMatchingStream) {

@@ -29,10 +29,10 @@ const (
 type standby struct {
 	last   *nats.ConsumerInfo
 	lastAt time.Time
-	since  time.Time // of the first report with the same holder and subscription state as last
+	since  time.Time // the time of the first report with the same holder and subscription state as last
 }
 
-// observe takes the report that the server has sent at the given time.
+// observe records a report that arrived at the given time, and returns the occupancy that the reports show.
 func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 	before := *s
 	current := holderOf(info)

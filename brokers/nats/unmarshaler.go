@@ -137,8 +137,8 @@ func toWatermill(header nats.Header, data []byte, subject, at string, numDeliver
 	return msg
 }
 
-// coordinates are unambiguous, since the sequence is what follows the last slash. Sequences start at 1; 0 means that
-// the client could not read the number.
+// coordinates returns "stream/sequence". That is unambiguous, since the sequence is what follows the last slash.
+// Sequences start at 1; 0 means that the client could not read the number.
 func coordinates(stream string, sequence uint64) string {
 	if stream == "" || sequence == 0 {
 		return ""

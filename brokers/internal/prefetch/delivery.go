@@ -59,15 +59,15 @@ type Entry struct {
 
 	// guarded by Subscription.mu once the entry is in the window
 	key    string
-	number uint64 // in the order of arrival at the source, from 0
+	number uint64 // the position in the order of arrival at the source, from 0
 
 	message     *message.Message // this and the next two are owned by the dispatcher while running
-	err         error            // of Unmarshal
+	err         error            // the error of Unmarshal
 	keyKnown    bool
 	state       state
-	ticket      *ordering.Ticket // since its release; ordering.Unordered without a key
+	ticket      *ordering.Ticket // set when the entry is released; ordering.Unordered without a key
 	cancel      context.CancelCauseFunc
-	failed      bool // its handler has nacked it, or it could not be unmarshaled; until the pause is over
+	failed      bool // true from a nack or an unmarshaling error until the end of the pause
 	interrupted bool // the source has ended its context, so a nack says nothing about the message
 	cameBack    bool // it is the redelivery that its key was waiting for
 	pause       time.Duration
@@ -94,10 +94,10 @@ func (e *Entry) retained() bool {
 type state int
 
 const (
-	waiting  state = iota // for its turn by ordering key, or for the end of its source
-	ready                 // to be dispatched
+	waiting  state = iota // waits for its turn by ordering key, or for the end of its source
+	ready                 // waits to be dispatched
 	running               // dispatched, or about to be
-	pausing               // after a nack
+	pausing               // waits for the pause after a nack
 	settling              // the broker is being told the outcome
 	finished
 )

@@ -20,15 +20,15 @@ type keys map[string]*keyQueue
 type keyQueue struct {
 	entries  []*Entry         // in the order of arrival
 	released int              // how many entries the current line has released
-	last     *ordering.Ticket // of the last released entry; nil after a nack
+	last     *ordering.Ticket // the ticket of the last released entry; nil after a nack
 	inInbox  bool             // the inbox has the last released entry
-	awaited  *redelivery      // nothing is released before it; nil if there is none
-	failures int              // since the key's last ack
+	awaited  *redelivery      // the redelivery that must arrive before any entry is released, or nil
+	failures int              // the number of failures since the key's last ack
 }
 
 // redelivery is what a key waits for after one of its messages was nacked and given back to the broker.
 type redelivery struct {
-	id    uint64      // of the message
+	id    uint64      // the Delivery.ID of the message
 	timer *time.Timer // ends the waiting; nil until the broker has told how long it takes
 }
 

@@ -23,7 +23,7 @@ func (s *Subscription) acked(e *Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if e.state != running {
+	if e.state != running { // the source has ended, so the ack comes too late
 		return
 	}
 
@@ -39,7 +39,8 @@ func (s *Subscription) acked(e *Entry) {
 	e.source.doneRunning()
 }
 
-// settle releases the lock while it tells the broker.
+// settle calls tell, which sends the entry's outcome to the broker. The caller holds s.mu, which is released during
+// that call.
 func (s *Subscription) settle(e *Entry, tell func()) {
 	e.state = settling
 	e.cancel(nil)
@@ -103,7 +104,7 @@ func (s *Subscription) afterPause(e *Entry) {
 
 	var delay time.Duration
 
-	awaited := s.keys.awaitRedelivery(e) // before the broker can deliver it
+	awaited := s.keys.awaitRedelivery(e) // begin to wait before the broker can deliver it
 	s.settle(e, func() { delay = e.delivery.Nack() })
 
 	switch {

@@ -26,8 +26,8 @@ type Settings struct {
 	OrderingKey OrderingKey
 }
 
-// Configure applies the options of a subscriber to s, which is or has Settings. O is the option type of its package,
-// and apply its method.
+// Configure applies the options of a subscriber to s, which is a Settings or contains one. O is the option type of the
+// broker's package, and apply is the method that applies an option.
 func Configure[O, S any](s S, opts []O, apply func(O, *S) error) (S, error) {
 	for _, opt := range opts {
 		if any(opt) == nil {

@@ -82,7 +82,7 @@ func (src *Source) Prepare(d Delivery) *Entry {
 	e.message = msg
 	e.err = err
 
-	if !e.keyKnown { // "" if it cannot be unmarshaled
+	if !e.keyKnown { // key is "" if the message cannot be unmarshaled
 		e.key = key
 		e.keyKnown = err == nil
 	}

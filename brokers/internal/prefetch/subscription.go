@@ -193,7 +193,7 @@ func (s *Subscription) next() (*Entry, context.Context) {
 // schedule queues an entry for dispatch: at once or, if the entry has failed, after its pause. e may be nil.
 func (s *Subscription) schedule(e *Entry) {
 	switch {
-	case e == nil:
+	case e == nil: // no entry was released
 	case e.failed:
 		e.state = pausing
 		e.pauseTimer = time.AfterFunc(max(0, e.pause), func() { s.afterPause(e) })

@@ -1,4 +1,4 @@
-// Package wait has the ways in which the broker modules' goroutines wait for a time, an answer or each other.
+// Package wait has helpers with which the broker modules sleep, wait for a request, and wake a goroutine.
 package wait
 
 import (
