@@ -15,8 +15,8 @@ const minSequential = 10
 type Overlap struct {
 	off atomic.Bool // set after the warning, or once the broker has delivered concurrently
 
-	delivered       atomic.Int64 // by the broker
-	direct, running atomic.Int32
+	delivered       atomic.Int64 // counts the messages that came straight from the broker
+	direct, running atomic.Int32 // the running calls for such messages, and all running calls
 }
 
 // Begin records the start of a call, and warns if it is the first that overlaps with another. direct says that the

@@ -22,7 +22,7 @@ type reader struct{ consumer, source string }
 
 // The roles that a reader has had.
 const (
-	inUse uint32 = 1 << iota
+	inUse uint32 = 1 << iota // it was an event's current identity; replaced means a former identity
 	replaced
 )
 

@@ -32,7 +32,7 @@ func SetHandlerContext(messageCtx, handlerCtx context.Context) {
 	worker.FromContext(messageCtx).SetHandlerContext(handlerCtx)
 }
 
-// Lag returns the time since an event was created, without a delay that its publisher asked for.
+// Lag returns the time since an event was created, minus any delay that its publisher asked for.
 func Lag(hookCtx context.Context, created time.Time) time.Duration {
 	return worker.Lag(hookCtx, created)
 }

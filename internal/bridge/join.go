@@ -35,7 +35,7 @@ func (r Router) Scope(ctx context.Context, query string) (*Scope, error) {
 	return scope, err
 }
 
-// Route is Scope that also returns a [Bypass] if a handler's goroutine sends the statement to the pool.
+// Route is like [Router.Scope], but also returns a [Bypass] if a handler's goroutine sends the statement to the pool.
 func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error) {
 	route, err := r.driver.Route(ctx, r.outer)
 	if err != nil {
@@ -69,7 +69,7 @@ func bypassOf(route join.Route) *Bypass {
 	return &Bypass{route.Bypass}
 }
 
-// Borrow is [Bypass.BorrowFrom] for modules that do not observe their pool.
+// Borrow calls [Bypass.BorrowFrom] without isExhausted. It serves the modules that do not observe their pool.
 func (b *Bypass) Borrow(
 	ctx context.Context, size int, connect func(ctx context.Context) error,
 ) (giveBack func(), err error) {

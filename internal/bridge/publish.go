@@ -15,8 +15,8 @@ func WithKeptDecorator(ctx context.Context, decorate func(*message.Message)) con
 	return publish.WithDecorator(ctx, decorate)
 }
 
-// ObservePublishers has observe called for each message that a publisher of an inbox passes on to its broker. pub must
-// be the result of that inbox's Publisher. kept is false for a message that is published at once.
+// ObservePublishers registers observe, which is then called for each message that a publisher of an inbox passes on to
+// its broker. pub must be the result of that inbox's Publisher. kept is false for a message that is published at once.
 func ObservePublishers(pub message.Publisher, observe func(msg *message.Message, kept bool)) {
 	pub.(*publish.Publisher).SetObserver(observe)
 }

@@ -24,7 +24,7 @@ func escape(text string, keepLines bool) string {
 
 	for text != "" {
 		r, size := utf8.DecodeRuneInString(text)
-		valid := r != utf8.RuneError || size > 1
+		valid := r != utf8.RuneError || size > 1 // a correctly encoded U+FFFD has three bytes
 		layout := r == '\n' || r == '\t' || strings.HasPrefix(text, "\r\n")
 		visible := valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r))
 

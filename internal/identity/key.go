@@ -37,7 +37,7 @@ func KeyOf(ev Event) Key {
 func timedKey(ev Event, at time.Time) Key {
 	key := FirstKeyAt(at)
 	hashed := hash(ev)
-	copy(key[6:], hashed[:])
+	copy(key[6:], hashed[:]) // the first 6 bytes hold the time in milliseconds
 
 	return key
 }
@@ -150,10 +150,10 @@ func TimeOf(id string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// anyTimeOf is TimeOf without the plausibility checks.
+// anyTimeOf is like TimeOf, but omits the plausibility checks.
 func anyTimeOf(id string) (time.Time, bool) {
 	switch {
-	case len(id) == 36 && id[14] == '7':
+	case len(id) == 36 && id[14] == '7': // id[14] is a UUID's version
 		u, err := uuid.Parse(id)
 
 		return timeOfBits48(u[:6]), err == nil && u.Variant() == uuid.RFC4122

@@ -12,8 +12,8 @@ const (
 )
 
 // PoisonCopyOf returns the event under which a dead letter's copy for the poison topic waits until it is published.
-// The dead letter's own record cannot keep the copy, because a requeued event stores its outputs there. The time gives
-// each death of an event its own record.
+// The dead letter's own record cannot keep the copy, because a requeued event stores its outputs there. Because of
+// diedAt, the copy gets a new record each time the event becomes a dead letter.
 func PoisonCopyOf(dead Event, key Key, diedAt time.Time) Event {
 	return Event{
 		Consumer: dead.Consumer,

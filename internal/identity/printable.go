@@ -36,6 +36,7 @@ func Usable(err error) (usable error) {
 	return err
 }
 
+// errNone is wrapped by no error, so a search for it visits an error's whole chain.
 var errNone = errors.New("none")
 
 // LastError returns the text of an error in a form that can be stored. A long text loses its middle, because the root
@@ -59,8 +60,8 @@ func LastError(err error) string {
 	return strings.ToValidUTF8(text[:MaxLastError-tail-len(ellipsis)]+ellipsis+text[len(text)-tail:], "")
 }
 
-// unescapeQuotes restores printable characters, so that a search finds a text whether or not its error has several
-// lines.
+// unescapeQuotes undoes the escaping of quotes and backslashes, so that a search finds a text whether or not its error
+// has several lines.
 var unescapeQuotes = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
 
 const ellipsis = "…"

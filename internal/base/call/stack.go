@@ -58,8 +58,8 @@ func panicStack() string {
 // Goroutine identifies the calling goroutine. It costs microseconds, so use it only where contexts cannot tell callers
 // apart.
 //
-// Unless [IdentifiesGoroutines], each call returns another id. Work then counts as another goroutine's, so a rollback
-// that would undo it fails the attempt instead of losing the work.
+// If [IdentifiesGoroutines] returns false, each call returns a different id. Work then counts as another goroutine's,
+// so a rollback that would undo it fails the attempt instead of losing the work.
 func Goroutine() string { return goroutineOrUnique(IdentifiesGoroutines()) }
 
 var uniqueIDs atomic.Uint64

@@ -19,7 +19,8 @@ func IsTaken(msg *message.Message) bool {
 	return ctx.Value(publishTopicKey) != nil && ctx.Value(offered{}) != nil
 }
 
-// offered is a context without the publish topic. Its zero value is the key under which it finds itself.
+// offered is a context without the publish topic. Its zero value is also a context key, with which IsTaken checks that
+// a context derives from an offered context.
 type offered struct{ context.Context }
 
 func (o offered) Value(key any) any {

@@ -36,7 +36,7 @@ func Context(handler, topic string) (context.Context, error) {
 		return nil
 	})
 
-	if err := router.Run(context.Background()); err != nil { // until its only handler has stopped
+	if err := router.Run(context.Background()); err != nil { // Run returns when its only handler has stopped
 		return nil, err
 	}
 

@@ -13,12 +13,14 @@ type Durations struct {
 	// Poll is how often a process looks for messages that it was not told about: stored by a process that died or is
 	// busy, requeued by another process, or due again after a pause.
 	Poll time.Duration
-	// RedeliveryQuiet is how long no redelivery must have arrived before a suspect runs. After a restart, this lets the
-	// broker's redeliveries be stored first: each crash costs an unacked message one of its limited deliveries.
+	// RedeliveryQuiet is how long no redelivery must have arrived before a message runs that is suspected of crashing
+	// the process. After a restart, this lets the broker's redeliveries be stored first: each crash costs an unacked
+	// message one of its limited deliveries.
 	RedeliveryQuiet time.Duration
-	// IsolationWait limits an isolation's wait for running handlers, and then for each suspect.
+	// IsolationWait limits each wait while such suspects are run one at a time: the wait for the running handlers, and
+	// then the wait for each suspect.
 	IsolationWait time.Duration
-	// SlowCompletion is how long a completion may keep the slots of its handlers.
+	// SlowCompletion is how long a transaction that completes stored messages may keep their handlers' slots occupied.
 	SlowCompletion time.Duration
 	// Statement limits a subscription's own transactions, in case the database does not answer.
 	Statement time.Duration
@@ -35,8 +37,9 @@ type Durations struct {
 	// Throttle is how long a transaction of a consumer with conflicts waits for other transactions while none of them
 	// ends. The running handler may be waiting for it.
 	Throttle time.Duration
-	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
-	// It is also how long a handler leaves the pool's last connection to others while no further handler is admitted.
+	// Reserve is how long a step of inbox.Once waits for a second connection. If all handlers need one, the pool may
+	// have none left. It is also how long a handler leaves the pool's last connection to others while no further
+	// handler is admitted.
 	Reserve time.Duration
 	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the
 	// handler.
@@ -45,7 +48,8 @@ type Durations struct {
 	Idle time.Duration
 	// Resume is how soon after a rollback a handler must return to show that it was deadlocked, and not slow.
 	Resume time.Duration
-	// Bypass is how often a statement that a handler has sent to the pool is checked for waiting for that handler.
+	// Bypass is how often a statement that a handler has sent to the pool is checked, to find out whether it is waiting
+	// for that handler.
 	Bypass time.Duration
 	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting
 	// for its end.
@@ -58,7 +62,7 @@ type Durations struct {
 	// Forget is the pause between the writes that delete published outputs.
 	Forget time.Duration
 	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's
-	// outputs, from that delivery's latest call of a publisher.
+	// outputs. The time counts from that delivery's latest call of a publisher.
 	Publish time.Duration
 	// Resend is how long unpublished outputs wait for a redelivery before Inbox.Run publishes them. Run looks for them
 	// three times as often.
@@ -83,7 +87,7 @@ type Durations struct {
 	UpkeepRetry time.Duration
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. It is also the plugin's Grace.
 	Resign time.Duration
-	// AutocommitPause is how long heartbeats and the lease keep to transactions after a run without a transaction has
+	// AutocommitPause is how long heartbeats and the lease use explicit transactions after a run in autocommit mode has
 	// failed. A slow run costs a connection, and a pool that sets a role in each transaction fails every run.
 	AutocommitPause time.Duration
 	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.

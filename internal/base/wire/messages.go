@@ -1,7 +1,7 @@
 // Package wire encodes messages and events as bytes, for stored outputs, stored messages and dead letters.
 //
 // The encoding is a sequence of length-prefixed strings (identity.AppendPrefixed). Each message has its UUID, its
-// payload, the number of metadata entries, and these as keys and values ordered by key. Unlike JSON, this preserves
+// payload, the number of metadata entries, and each entry's key and value, ordered by key. Unlike JSON, this preserves
 // every byte, and tells a payload that is nil, such as that of a tombstone in Kafka, from an empty one. Bytes at the
 // end are ignored, so that later versions can add something.
 package wire
@@ -22,7 +22,7 @@ import (
 // ErrTruncated is returned for bytes that are not a complete encoding.
 var ErrTruncated = errors.New("stored messages are truncated")
 
-const nilPayload = math.MaxUint32 // is written in place of the length of a nil payload
+const nilPayload = math.MaxUint32 // the length that stands for a nil payload
 
 // AppendMessages appends the encoding of messages.
 func AppendMessages(b []byte, messages ...*message.Message) []byte {
@@ -122,8 +122,8 @@ func (d *decoder) text() string { return string(d.take(d.number())) }
 
 // Outputs are the messages that are stored with a processed event.
 type Outputs struct {
-	Returned []*message.Message // by the handler; the router publishes them to the handler's topic
-	Kept     []Publication      // by inbox.Publisher, in the order of the calls
+	Returned []*message.Message // the handler's result, which the router publishes to the handler's topic
+	Kept     []Publication      // the handler's calls of inbox.Publisher, in order
 
 	// Stamp is a random number that tells the outputs of this commit from those of another commit of the event, which
 	// follows Inbox.Forget or the retention. If it is 0, an earlier version has stored the outputs, and the fields

@@ -44,7 +44,7 @@ func AppendStored(b []byte, s Stored) []byte {
 		b = identity.AppendPrefixed(b, text)
 	}
 
-	at, _ := s.Event.Time.UTC().MarshalBinary() // in UTC it has no offset to fail on
+	at, _ := s.Event.Time.UTC().MarshalBinary() // fails only for unusual zone offsets, so never in UTC
 	b = identity.AppendPrefixed(b, at)
 
 	b = AppendMessages(b, s.Message)
@@ -183,7 +183,7 @@ func (d *decoder) records() (records []Record) {
 }
 
 // Trim shortens a history in place. It keeps the first record and the newer half. Of the remaining records, it drops
-// ordinary failures before deaths and operator actions.
+// ordinary failures and postponements before any other kind.
 func Trim(history []Record) []Record {
 	for len(history) > MaxRecords {
 		older := history[1 : len(history)-MaxRecords/2]

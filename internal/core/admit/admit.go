@@ -31,7 +31,7 @@ type Admission struct {
 	Identify  func(msg *message.Message) (store.Event, error)
 	Run       process.Func
 	Scheduler process.Scheduler
-	Claimer   process.Claimer // for plain messages
+	Claimer   process.Claimer // claims the events of plain messages
 }
 
 // Admit returns the call for a message. The caller must pass the call to [process.Processor.Process]. If both results

@@ -23,6 +23,7 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 		return nil, err
 	}
 
+	// If the ordering key is held, the subscriber stores the whole message, so no part of it may run now.
 	if whole := cmp.Or(c.Whole, c.Attempt); whole.State().Held {
 		return nil, nil
 	}
@@ -133,8 +134,8 @@ type completed struct{ process.Scheduler }
 // Run implements [process.Scheduler].
 func (completed) Run(*process.Call) attempt.Result { return attempt.Result{Outcome: attempt.Duplicate} }
 
-// watched is a scheduler during which the attempt's watchdog counts only the time in the user's code. A run that the
-// inbox repeats gets its time back. A run that outlasts the watchdog fails, whatever it returns.
+// watched is a scheduler that pauses the attempt's watchdog except while the user's code runs. If the inbox repeats a
+// run, the time of the earlier run does not count. A run that outlasts the watchdog fails, whatever it returns.
 type watched struct{ process.Scheduler }
 
 // Run implements [process.Scheduler].

@@ -239,7 +239,7 @@ func (a *Attempt) BeginNesting(ctx context.Context, msg *message.Message) (n *Ne
 			n = new(Nesting)
 		}
 
-		if host.nesting.CompareAndSwap(nil, n) { // otherwise a call in between already watches that transaction
+		if host.nesting.CompareAndSwap(nil, n) { // fails if an enclosing nested call already watches this host
 			n.hosts = append(n.hosts, host)
 		}
 	})

@@ -10,10 +10,10 @@ import (
 type Result struct {
 	Outcome  Outcome
 	Err      error  // set if the outcome is Failed, Ignored or Held
-	Member   Member // of the committed transaction, if the outcome is Committed
+	Member   Member // the event's part of the transaction; set if the outcome is Committed
 	Collides bool   // the outcome is Duplicate or Stored, and the recorded event has another payload
 
-	Saved   wire.Outputs       // the messages that the commit has saved; for a Duplicate, those that are still saved
+	Saved   wire.Outputs       // the messages that are saved with the event, by this commit or an earlier commit
 	Outputs []*message.Message // the returned messages that the router is to publish; a Failed call may have some too
 }
 

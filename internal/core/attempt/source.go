@@ -24,8 +24,8 @@ type Source interface {
 	Refused(err error)
 	// RunInTx runs fn in a transaction that completes the message.
 	RunInTx(ctx context.Context, fn func(m Member) error) error
-	// Reserve makes sure that no other copy of the event runs beside this attempt. It reports whether the event is
-	// on record instead.
+	// Reserve makes sure that no other copy of the event runs beside this attempt. It returns true if the event is
+	// already on record, and so cannot be reserved.
 	Reserve() (duplicate bool, err error)
 	// SkipDuplicate finishes the message after Reserve has found a duplicate.
 	SkipDuplicate()
@@ -39,7 +39,7 @@ type Middlewares uint32
 // The middlewares that matter to a subscriber.
 const (
 	Breaker      Middlewares = 1 << iota // Watermill's CircuitBreaker, in front of the inbox
-	PoisonQueue                          // in front of the inbox
+	PoisonQueue                          // Watermill's PoisonQueue, in front of the inbox
 	Foreign                              // other code in front of the inbox, which may fail without calling the handler
 	InnerBreaker                         // a circuit breaker whose errors the inbox sees
 	Inspected                            // the handler's stack has been seen

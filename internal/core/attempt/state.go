@@ -48,7 +48,7 @@ type Call struct {
 type Verdict struct {
 	Reject   bool
 	Postpone bool
-	Delay    time.Duration // with Postpone; 0 means the usual backoff
+	Delay    time.Duration // applies only with Postpone; 0 means the usual backoff
 }
 
 // Stage is the progress of an attempt:
@@ -144,7 +144,7 @@ func (a *Attempt) update(change func(s *State)) {
 	change(&a.state)
 }
 
-// updateIf is update for a change that is not legal in every state.
+// updateIf is like update, but changes nothing and returns [ErrIllegal] if legal rejects the current state.
 func (a *Attempt) updateIf(name string, legal func(s *State) bool, change func(s *State)) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -239,7 +239,7 @@ func (s *State) close(r *Result) {
 	s.Collides = r.Collides
 
 	switch {
-	case s.Stage == Deleted, s.Stage == Settled:
+	case s.Stage == Deleted, s.Stage == Settled: // a result does not change these stages
 	case r.Outcome == Ignored:
 		s.Stage = Skipped
 	case r.Publishes():
@@ -275,7 +275,7 @@ func (a *Attempt) NoteFailedCall(err error) {
 func (a *Attempt) NoteError(err error) { a.update(func(s *State) { s.noteError(err) }) }
 
 func (s *State) noteError(err error) {
-	// An open circuit breaker does not excuse the failure of an earlier call, which may have opened it.
+	// The error of an open circuit breaker does not replace an earlier call's error, which may have opened the breaker.
 	err = identity.Usable(err)
 	if err != nil && (s.Err == nil || !store.IsBreakerOpen(err)) {
 		s.Err = err

@@ -8,8 +8,8 @@ import (
 )
 
 // Watchdog limits the time of one attempt at a message (inbox.WithHandlerTimeout). It is paused while the inbox waits
-// for the database or for a batch, so outages and slow neighbours cost no attempts, and it never fires during a commit.
-// It is safe for concurrent use.
+// for the database or for a batch, so outages and other slow handlers in the batch cost no attempts, and it never fires
+// during a commit. It is safe for concurrent use.
 type Watchdog struct {
 	expired context.Context
 	expire  func()
@@ -53,7 +53,7 @@ func (w *Watchdog) Pause() (left time.Duration) {
 		w.left -= time.Since(w.resumed)
 
 		if !w.timer.Stop() {
-			w.expire() // without waiting for the timer's goroutine
+			w.expire() // the timer has fired, but its goroutine may not have run yet
 		}
 	}
 

@@ -25,10 +25,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Batches decides which events of one handler share a transaction. There is no timer. While there is a free slot, an
-// event is processed at once. Otherwise it waits until a slot becomes free, which then takes a batch of waiting events.
-// So at low load each event has its own transaction. The scheduler sets the number of slots and the batch size. Batches
-// is safe for concurrent use, and has goroutines only while batches run.
+// Batches decides which events of one handler share a transaction. There is no timer. A slot is the right to run one
+// transaction. While there is a free slot, an event is processed at once. Otherwise it waits until a slot becomes free,
+// which then takes a batch of waiting events. So at low load each event has its own transaction. The scheduler sets the
+// number of slots and the batch size. Batches is safe for concurrent use, and has goroutines only while batches run.
 //
 // Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
 // Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
@@ -40,7 +40,7 @@ type Batches struct {
 
 	mu         sync.Mutex
 	slotsInUse int
-	running    map[identity.Key]*waiter // events that have been taken, and not ended
+	running    map[identity.Key]*waiter // events that have left the queue and are not finished
 	waiting    []*waiter
 	scheduler  *scheduler
 	contention contention
@@ -274,8 +274,9 @@ func (b *Batches) fillSlotsLocked() {
 	}
 }
 
-// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. The
-// successors of a large batch arrive gradually, and the first few would occupy its slot.
+// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. After a
+// large batch, the next events arrive gradually, and the first few would occupy its slot with a small batch. So while
+// many slots are busy, the queue must first reach about three quarters of the usual batch size.
 func (b *Batches) awaitsMore(slots, size int) bool {
 	busy := b.slotsInUse >= max(2, slots/2)
 	if !busy || b.waiting[0].alone {
@@ -324,6 +325,7 @@ func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 		}
 	}
 
+	// Move the skipped waiters up against the unvisited part of the queue, and cut off the freed front.
 	removed := i - len(rest)
 	copy(b.waiting[removed:], rest)
 	clear(b.waiting[:removed])
@@ -426,7 +428,7 @@ func (b *Batches) release(s *slot) {
 func (b *Batches) releaseLocked(s *slot, o observation) {
 	s.timer.Stop()
 
-	if s.freed {
+	if s.freed { // the slot was released earlier, for example by its timer
 		b.scheduler.learn(time.Now(), s.admission, o)
 	} else {
 		s.freed = true

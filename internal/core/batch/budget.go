@@ -24,9 +24,9 @@ type connectionBudget struct {
 	quiet    int   // see quietTransactions
 }
 
-// allowance returns how many connections a handler may use, including those that it holds: all that other handlers
-// leave, and at least an equal share. If nobody else has needed the reserve lately, spare is the reserve without its
-// last connection, which handlers never take.
+// allowance returns how many connections a handler may use, including the connections that it holds. It gets whatever
+// the other handlers do not use, but at least an equal share. If nobody else has needed the reserve lately, spare is
+// the reserve without its last connection, which handlers never take.
 func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, spare int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,8 +18,8 @@ type collection struct {
 	messages []*message.Message // copies of the messages as the handlers had them
 }
 
-// Collect implements [process.Collector] for an event that runs alone. From now on, the handler gets only one message
-// of each ordering key at a time.
+// Collect implements [process.Collector] for an event that runs alone. It takes no message, but records that the
+// handler uses inbox.Batch. From now on, the handler gets only one message of each ordering key at a time.
 func (b *Batches) Collect(*process.Member, *process.BatchFunc, *message.Message) bool {
 	b.collects.Store(true)
 

@@ -30,7 +30,7 @@ type usage struct {
 	calls           int
 	inHandlers      time.Duration
 	fastestCall     time.Duration
-	subtransactions int // the most in one call
+	subtransactions int // the highest number of savepoints that one call has set
 }
 
 // measure calls run, which runs one handler in the session s, and adds the call to u.
@@ -105,7 +105,7 @@ var errMayHaveTimedOut = errors.New("a call outlasted the batch's lock timeout, 
 // long timeout lets a batch survive a slow call or a pause of the process. contention is not safe for concurrent use.
 type contention struct {
 	lastConflict time.Time
-	floor        time.Duration
+	floor        time.Duration // the shortest timeout to choose
 }
 
 func newContention() contention { return contention{floor: firstLockTimeout} }
@@ -114,7 +114,7 @@ func newContention() contention { return contention{floor: firstLockTimeout} }
 // similar batch.
 func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool) time.Duration {
 	if !c.lastConflict.IsZero() {
-		expected = min(expected, targetHold) // more is due to lock waits, which a longer timeout would prolong
+		expected = min(expected, targetHold) // any excess comes from lock waits, which a longer timeout prolongs
 	} else if !besideOtherBatches {
 		return maxLockTimeout
 	}
@@ -157,6 +157,7 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 		return b.contention.forBatchFunc(expected)
 	}
 
+	// If the other transactions have more than one event on average, at least one of them is a batch.
 	otherEvents := len(b.running) - size
 	otherTransactions := b.slotsInUse - 1
 

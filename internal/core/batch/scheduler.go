@@ -69,12 +69,12 @@ type observation struct {
 // A scheduler reads no clock and is not safe for concurrent use.
 type scheduler struct {
 	sizer       sizer
-	connections int  // at the last plan
+	connections int  // the connections that the last call of plan was allowed
 	observed    bool // a transaction has finished
 
 	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
 	records                       [strategies]record
-	period                        tally // of the active strategy
+	period                        tally // the active strategy's results in this period
 	periodStart                   time.Duration
 	round                         int // the slots in use when the period began
 
@@ -82,7 +82,7 @@ type scheduler struct {
 	// and one round of new transactions have ended.
 	settling bool
 
-	trialStart, trialDuration time.Duration // of the last trial, including its settling
+	trialStart, trialDuration time.Duration // the last trial's times, including its settling
 
 	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
 	busyTime     time.Duration
@@ -94,7 +94,7 @@ type scheduler struct {
 // tally sums up observations.
 type tally struct {
 	transactions, batches, finished, inFlight int
-	seconds                                   float64 // of busy time
+	seconds                                   float64 // the period's length, measured in scheduler.busyTime
 }
 
 func (t *tally) add(o observation) {
@@ -112,10 +112,10 @@ func (t *tally) rate() float64 { return float64(t.finished) / max(t.seconds, 1e-
 // record is a strategy's result in the current comparison, and the time of its next trial.
 type record struct {
 	rate  float64
-	pause time.Duration
-	due   time.Duration // in busy time
+	pause time.Duration // the latest pause between two trials
+	due   time.Duration // the value of scheduler.busyTime from which the next trial may start
 
-	repaid time.Duration // when the last trial's cost is within trialBudget
+	repaid time.Duration // the busyTime at which the last trial's cost has fallen to trialBudget
 	lostTo float64       // the winner's throughput in that trial
 }
 
@@ -243,6 +243,8 @@ func (s *scheduler) endPeriod() {
 		s.activate(s.incumbent)
 	case s.challenger != s.incumbent: // the incumbent's period after the trial is over
 		s.adopt(s.judgeTrial())
+	// Switch without a trial if the incumbent no longer suits the load, or if the first period shows calls over a
+	// network.
 	case !s.isPromising(s.incumbent), s.periodStart == 0 && s.sizer.fastestCall > localCall.Seconds():
 		s.adopt(wide)
 	default:
@@ -265,7 +267,7 @@ func (s *scheduler) activate(next strategy) {
 func (s *scheduler) isPromising(candidate strategy) bool {
 	p := s.period
 	rate := p.rate()
-	hasBatches := 20*p.batches > p.transactions
+	hasBatches := 20*p.batches > p.transactions // more than 5% of the transactions were batches
 
 	switch candidate {
 	case narrow:
@@ -285,7 +287,7 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 }
 
 func (s *scheduler) startDueTrial() {
-	// Without a network, narrow is probably best, and a short burst would not repay a trial.
+	// Without a network, narrow is probably best, and in a short burst a trial would cost more than it gains.
 	if s.incumbent == narrow && s.busyTime < minTrialPause && s.sizer.fastestCall < localCall.Seconds() {
 		return
 	}
@@ -335,7 +337,7 @@ func (s *scheduler) judgeTrial() strategy {
 func (s *scheduler) score(of strategy) float64 {
 	rate := s.records[of].rate
 	if of == wide {
-		return 1.03 * rate
+		return 1.03 * rate // a difference of up to 3% counts as a tie
 	}
 
 	return rate

@@ -29,13 +29,13 @@ type sizer struct {
 
 	timings         int     // number of transactions timed
 	handlerTime     float64 // seconds per handler call
-	narrowTime      float64 // the same under the narrow strategy, where calls wait less for each other
+	narrowTime      float64 // handlerTime under the narrow strategy, where calls wait less for each other
 	fastestCall     float64 // seconds per handler call that waits for neither a lock nor a processor
 	overhead        float64 // seconds per transaction outside handlers
-	leastOverhead   float64 // the same without waiting for a processor
-	failureRate     float64 // per handler call
+	leastOverhead   float64 // overhead without waiting for a processor
+	failureRate     float64 // failures per handler call
 	conflictLimit   float64 // the size that lock conflicts allow
-	subtransactions float64 // recent peak per handler call
+	subtransactions float64 // the recent peak of savepoints per handler call
 }
 
 func (s *sizer) observe(under strategy, o observation) {
@@ -88,7 +88,7 @@ func (s *sizer) relax(hadBatches bool) {
 		s.conflictLimit = min(conflictGrowth*s.conflictLimit, float64(s.maxSize))
 	}
 
-	s.subtransactions *= 0.99
+	s.subtransactions *= 0.99 // an old peak fades slowly
 }
 
 // size returns the largest worthwhile batch for calls that take callTime seconds. With 0, timings are ignored.

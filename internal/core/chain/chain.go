@@ -98,7 +98,7 @@ type observer struct {
 
 	mu          sync.Mutex // guards the fields below
 	found       Parts
-	checkpoints map[int]func() error // restore the start of the current attempt, by the nesting level of its Retry
+	checkpoints map[int]func() error // for each nesting level of Retry, the function that undoes its attempt
 	aborted     error                // why a failed attempt could not be undone
 	poisoned    bool
 	returned    bool
@@ -110,7 +110,7 @@ func (o *observer) Value(key any) any {
 	switch {
 	case attempt.IsPosition(value):
 		callers := o.inspect()
-		if !callers.Has(publishing) { // a message in the transaction does not show where the statements go
+		if !callers.Has(publishing) { // a lookup for publishing does not prove that statements use the transaction
 			o.usedTx.Store(true)
 		}
 	case isTransaction(value):

@@ -48,6 +48,7 @@ func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 		member.Call.Source.NoteMiddlewares(attempt.InnerBreaker)
 	}
 
+	// A request handler that has succeeded without any saved message must have published its reply directly.
 	if found.Has(RequestHandler) && err == nil && len(outputs) == 0 && len(member.Kept()) == 0 {
 		g.warn(msg, advice.EarlyReply)
 	}
@@ -82,7 +83,7 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 
 // timesOutInOutage reports whether a Timeout among the middlewares outside would fail msg during a database outage.
 func timesOutInOutage(msg *message.Message, outside stack) bool {
-	if !outside.parts.Has(Timeout) || outside.underRun { // under another handler, Timeout follows that handler's inbox
+	if !outside.parts.Has(Timeout) || outside.underRun { // if nested, Timeout is inside the outer handler's inbox
 		return false
 	}
 

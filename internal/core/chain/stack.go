@@ -209,7 +209,7 @@ var ownFolder = func() string {
 func neverFails(frame runtime.Frame) bool {
 	switch folder := path.Dir(frame.File); {
 	case strings.HasSuffix(folder, middlewareFolder):
-		return !strings.Contains(frame.Function, ".Random")
+		return !strings.Contains(frame.Function, ".Random") // RandomFail and RandomPanic may skip the handler
 	case folder == ownFolder, folder == ownFolder+"/cqrsinbox", strings.HasPrefix(folder, ownFolder+"/internal/"):
 		return true
 	default:

@@ -37,7 +37,7 @@ func For(a *attempt.Attempt, claim attempt.Claim) process.Claimer {
 
 // Leased claims the event of a stored message, provided that this worker still has the message's lease.
 type Leased struct {
-	process.Insert // for Prepare
+	process.Insert // embedded for its empty Prepare method
 
 	Token   store.Token
 	Ordered bool // completing the message makes another message due, so the transaction cannot delete it
@@ -125,7 +125,7 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 // foreignLease claims an event that an inbox with another connection pool has dispatched. If both inboxes use the same
 // tables, the stored message that the claim finds is the message that is being handled.
 type foreignLease struct {
-	process.Insert // for Prepare
+	process.Insert // embedded for its empty Prepare method
 
 	token store.Token
 }

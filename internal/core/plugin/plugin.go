@@ -67,7 +67,7 @@ func (rs *Routers) Handlers() map[string]bool {
 	handlers := make(map[string]bool)
 
 	for r := range rs.running {
-		newestQuiet := 0
+		newestQuiet := 0 // the number of the newest subscription that has had no message
 
 		for s := range r.subscriptions {
 			if s.handler == "" {

@@ -32,7 +32,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 		var messages inFlight
 
 		for msg := range in {
-			if messages == nil {
+			if messages == nil { // the first message reveals the subscription's handler
 				s.router.assign(subscription, message.HandlerNameFromCtx(msg.Context()))
 			}
 
@@ -54,7 +54,7 @@ type inFlight []routed.Answer
 func (f inFlight) add(answers ...routed.Answer) inFlight {
 	if len(f)+len(answers) > cap(f) {
 		f = slices.DeleteFunc(f, routed.Answer.IsGiven)
-		f = slices.Grow(f, len(f))
+		f = slices.Grow(f, len(f)) // spare capacity keeps these scans rare
 	}
 
 	return append(f, answers...)

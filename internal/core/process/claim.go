@@ -27,7 +27,7 @@ var ErrUnreadable = errors.New("its row exists but cannot be read: is there a ro
 	"table, or has its shard key changed?")
 
 // ErrClaimAgain is a [Claimer]'s request to roll back and to claim in a new transaction. It is no failure, and is not
-// reported. The claimer must first replace the call's Claimer by a claimer that gets further.
+// reported. The claimer must first replace the call's Claimer with a claimer that will not make the same request again.
 var ErrClaimAgain = errors.New("the claim needs a new transaction")
 
 // InsertRecord records an event as processed, and returns false if the event already has a record.

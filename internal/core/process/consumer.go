@@ -73,8 +73,8 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 	if t.Session.NeedsLongerTurns() && !s.longTurns {
 		s.longTurns = true
 
-		// Later events get a limit that fits this event, because a transaction that waits for a goroutine uses up the
-		// whole limit.
+		// The limit for later events is derived from this event's duration. The longest limit would be costly, because
+		// a nested transaction that waits for another goroutine stalls until the limit has passed.
 		longest := p.DB.Timing.LongTurn
 		limit := min(longest/10+2*time.Since(t.began), longest)
 

@@ -22,7 +22,7 @@ const (
 	// limit they take at most 45 s, so a waiting statement outlives MySQL's default lock wait timeout of 50 s.
 	blockingChecks = 3
 
-	// slowMargin relates the time for which a consumer may block others to the duration of its slow handler.
+	// After a handler has proved slow, its consumer may block others for slowMargin times that handler's duration.
 	slowMargin = 4
 )
 

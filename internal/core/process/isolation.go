@@ -78,7 +78,9 @@ func (t *Transaction) learnForBatches() {
 	}
 
 	switch {
-	case !t.Store.Batch:
+	case !t.Store.Batch: // the findings below concern only batches
+	// Either the configured level has proved unfit for the batch, or the batch would need SERIALIZABLE for a handler
+	// that reads.
 	case t.isolation == sql.LevelDefault && t.Session.NeededIsolation() != sql.LevelDefault,
 		t.isolation != sql.LevelDefault && hasRead && c.consumer.needsGapLocks.Load():
 		wasKnown := c.consumer.avoidsBatches.Swap(true)

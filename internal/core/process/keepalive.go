@@ -46,8 +46,8 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	return t.handler.Run(fn)
 }
 
-// pingInterval is slightly random. Otherwise deadlocked handlers would all be rolled back at once, and a slow handler
-// could happen to return right after the rollback in every attempt.
+// pingInterval returns the pause between pings, which is slightly random. Otherwise deadlocked handlers would all be
+// rolled back at once, and a slow handler could happen to return right after the rollback in every attempt.
 func pingInterval(idleLimit time.Duration) time.Duration {
 	longest := idleLimit / pingsPerIdleLimit
 
@@ -64,7 +64,7 @@ func (t *Transaction) ping() {
 		t.missedPing = true
 	}
 
-	if m := t.running.Load(); m != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate
+	if m := t.running.Load(); m != nil && time.Since(t.began) >= limit { // m is nil while the claim is waiting
 		cause := fmt.Errorf("the transaction has been open for %s", limit)
 		if t.p.DB.IsPoolFull() {
 			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; "+

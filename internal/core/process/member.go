@@ -30,7 +30,7 @@ type Member struct {
 	Record       store.Record                    // the event's existing record, if the claim has found one
 	BeforeCommit func(ctx context.Context) error // set by a claimer that has more to write; may be nil
 	Collector    Collector                       // may be nil
-	err          error                           // if the outcome is Ignored or Failed
+	err          error                           // set if the outcome is Ignored or Failed
 	outputs      wire.Outputs
 	ran          bool
 
@@ -44,7 +44,7 @@ type Member struct {
 	open        atomic.Bool // the handler is running
 	afterCommit []func(context.Context)
 	kept        keptMessages
-	onceNames   attempt.Names // of the steps of inbox.Once
+	onceNames   attempt.Names // the names of the inbox.Once steps in this call
 
 	afterRollback []func()
 	rolledBack    bool // the transaction has ended without committing the event
@@ -94,7 +94,7 @@ func (m *Member) CheckOpen(ctx context.Context) error {
 	return m.CheckClaim(ctx, false)
 }
 
-// CheckClaim is CheckOpen. If thorough, it also detects that the handler has begun another transaction.
+// CheckClaim is like CheckOpen. If thorough is set, it also detects that the handler has begun another transaction.
 func (m *Member) CheckClaim(ctx context.Context, thorough bool) error {
 	if err := m.Check(); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (m *Member) Check() error { return m.transaction.Session.Check() }
 // SQL returns the transaction for the user's code.
 func (m *Member) SQL() *sql.Tx { return m.SQLX().Tx }
 
-// SQLX is SQL for sqlx.
+// SQLX is like [Member.SQL], but returns the transaction as a sqlx.Tx.
 func (m *Member) SQLX() *sqlx.Tx {
 	_ = m.transaction.Session.Expose() // statements fail after that error, and Check returns it
 
@@ -283,7 +283,7 @@ func (m *Member) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.
 	}
 
 	if m.Collector != nil && m.Collector.Collect(m, fn, msg) {
-		m.steps = nil // the shared call is the handler's step
+		m.steps = nil // the batch reports its call of fn as the handler step instead
 
 		return nil
 	}

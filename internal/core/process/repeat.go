@@ -24,7 +24,7 @@ func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, e
 			err = call.HandlerPanic(value)
 		}
 
-		m.Call.NoteVerdict(attempt.Verdict{}, nil)
+		m.Call.NoteVerdict(attempt.Verdict{}, nil) // discards the handler's verdict
 
 		err = session.Explain(err)
 	}()

@@ -9,9 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A handler that commits the transaction by itself commits the claims before the inbox has stored any messages: its own
-// claim, and in a batch the claims of the other events. The transaction then fails, and the next attempts find
-// duplicates, which publish only the messages on record.
+// If a handler commits the transaction by itself, its claim is committed before the inbox has stored any messages. In a
+// batch, so are the claims of the other events. The transaction then fails, and the next attempts find duplicates,
+// which publish only the messages on record.
 
 // RescueOutputs is called after a failed transaction has been stopped. It stores the messages of the handlers that have
 // succeeded, if their claims are committed. Any goroutine may call it, also repeatedly.
@@ -71,7 +71,7 @@ func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 	return ctx.Err() != nil || (t.Store.Guard != nil && t.Store.Guard.IsEngaged())
 }
 
-// finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.
+// finalOutputs returns the handler's messages if the handler has succeeded, and otherwise no messages.
 func (m *Member) finalOutputs() wire.Outputs {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,7 +15,7 @@ type Step struct {
 	Took     time.Duration
 	Err      error
 	Events   []identity.Event
-	Contexts []context.Context // of their messages, without cancellation
+	Contexts []context.Context // the contexts of the events' messages, without cancellation
 }
 
 // The names of steps.

@@ -52,7 +52,7 @@ type throttle struct {
 
 	mu       sync.Mutex
 	left     int32         // the transactions that the serial phase has yet to admit
-	deadline time.Time     // of the serial phase; zero until it has admitted a transaction
+	deadline time.Time     // the end of the serial phase; zero until it has admitted a transaction
 	waiting  []chan permit // in order of arrival; each has room for its permit
 }
 
@@ -73,8 +73,8 @@ func (t *throttle) isOpen() bool { return t.phase.Load() == 0 }
 // acquire waits until a transaction may begin. The caller must pass the permit to release.
 //
 // The running handler may be waiting for the caller, so acquire always succeeds in the end: when no transaction has
-// ended for the duration of patience, after maxWait times that duration, when ctx ends, or when half of its time is
-// used up. A nested caller does not wait at all.
+// ended for the duration of patience, after maxWait times that duration, when ctx ends, or when half of the time until
+// the deadline of ctx has passed. A nested caller does not wait at all.
 func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested func() bool) permit {
 	if open := t.isOpen(); open || isNested() {
 		return t.newPermit(open)
@@ -138,7 +138,7 @@ func (t *throttle) release(p permit, conflict bool) (persistent bool) {
 		}
 	}
 
-	t.admit(2)
+	t.admit(2) // during recovery, two transactions begin for each transaction that ends
 
 	return persistent
 }

@@ -58,6 +58,7 @@ func (ps *Publishers) PublishKept(
 // reply again.
 func IsReply(p wire.Publication) bool {
 	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
+		// A request on its way to the poison topic also has an operation id, but is no reply.
 		isPoisonedRequest := msg.Metadata[routed.PoisonReasonKey] != "" && msg.Metadata[hasErrorKey] == ""
 
 		return identity.IsRequest(msg.Metadata) && !isPoisonedRequest
@@ -122,7 +123,7 @@ func WithAddedMetadata(messages, given []*message.Message) []*message.Message {
 	for i, msg := range copies {
 		if bytes.Equal(msg.Payload, given[i].Payload) {
 			maps.Copy(msg.Metadata, given[i].Metadata)
-			maps.Copy(msg.Metadata, messages[i].Metadata)
+			maps.Copy(msg.Metadata, messages[i].Metadata) // existing keys keep their original values
 		}
 	}
 

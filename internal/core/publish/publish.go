@@ -123,7 +123,7 @@ var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an at
 const hasErrorKey = "_watermill_requestreply_has_error"
 
 // IsErrorReply reports whether msg tells a waiting caller that its request has failed. Such a reply cannot wait for a
-// commit, because a failed attempt has none.
+// commit, because a failed attempt never commits.
 func IsErrorReply(msg *message.Message) bool {
 	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "1"
 }

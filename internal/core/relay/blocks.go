@@ -13,16 +13,17 @@ import (
 //
 // After a failure, later events must wait if the broker is down, to keep their order. They must not wait if the broker
 // rejects only that message. No publisher tells which is the case, so the pass compares errors: a new error blocks all
-// later events, and a repeated error only the events that have had the same error. In case that is wrong, nothing is
-// blocked once per [timing.Durations].Overtake.
+// later events, and a repeated error blocks only the events that have had the same error. In case that guess is wrong,
+// the blocking is suspended briefly once per [timing.Durations].Overtake.
 type blocks map[publish.Destination][]string
 
-// anyCause is contained in every error.
+// anyCause blocks all later events, because every error's text contains the empty string.
 const anyCause = ""
 
 // add notes the failures of an event whose previous error was lastError.
 func (b blocks) add(failed publish.Failures, lastError string) {
 	for to, err := range failed {
+		// A skipped destination has not failed again, and a refusal concerns only its own message.
 		if errors.Is(err, publish.ErrBlocked) || errors.Is(err, publish.ErrRefused) {
 			continue
 		}

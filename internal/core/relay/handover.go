@@ -13,9 +13,9 @@ import (
 // handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing
 // about them, because a Timeout middleware ends that context before the router publishes.
 type handover struct {
-	msg       *message.Message // gets no answer if a middleware has given the inbox a copy
+	msg       *message.Message // the delivered message; never acked or nacked if it is a middleware's copy
 	returned  []*message.Message
-	ended     chan struct{} // also closed when the router's publisher has reported its result
+	ended     chan struct{} // closed by endHandover, for example when the router's publisher has reported
 	stopLimit func() bool   // keeps the contexts of the returned messages from ending
 
 	// withError is set if the messages come with an error. They then reach the router only if a PoisonQueue passes them

@@ -13,8 +13,8 @@ import (
 )
 
 // Another service on the same tables may use a publisher's name for another broker. So a process resends only the
-// outputs of its own consumers. Without inbox.Plugin it does not know them before their first message, and the
-// program's name is its last resort.
+// outputs of its own consumers. Without inbox.Plugin it does not know them before their first message, so it falls back
+// on the name of the program that has saved the outputs.
 
 // program identifies this process's main package. It is 0 if the package has no name of its own.
 var program = sync.OnceValue(func() uint32 { return hashProgram(heartbeat.Program()) })
@@ -28,7 +28,7 @@ func hashProgram(path string) uint32 {
 }
 
 // mayAdopt reports whether this process may resend the outputs that its program has saved for a consumer which it does
-// not know. Just after a database outage, live processes have no recent heartbeat.
+// not know. It returns false just after a database outage, when even live processes have no recent heartbeat.
 func (p *pass) mayAdopt(consumer string) bool {
 	return !p.HasPlugin() && program() != 0 && !heartbeat.IsRun(p.processes, consumer) && p.DB.Outages.SinceOutage() > 0
 }

@@ -34,7 +34,7 @@ type progress struct {
 
 	backoff time.Duration // the pause before the router gets failed messages again; guarded by the turn
 
-	changes, saved int // the database lacks a change if these differ
+	changes, saved int // the numbers of changes made and of changes written to the database
 	usedAt         time.Time
 }
 
@@ -96,6 +96,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		p = newProgress(d.Outputs)
 		isFirst = true
 		p.dropPublished(known)
+	// The database may have a failed call of the router that this process does not know.
 	case p.left.Routed == nil && len(p.left.Returned) > 0:
 		p.left.Routed = d.Outputs.Routed
 	}

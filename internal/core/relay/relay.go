@@ -60,8 +60,8 @@ func Stamp(o *wire.Outputs) {
 
 // Row returns the row that stores outputs.
 //
-// Returned messages wait only after a known failure. Until then the broker's redelivery is responsible for them, and
-// after a crash nobody could tell whether the router had published them.
+// Returned messages count as waiting for a resend only after a known failure. Until then the broker's redelivery is
+// responsible for them, and after a crash nobody could tell whether the router had published them.
 func Row(o wire.Outputs) store.Outputs {
 	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
 	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })

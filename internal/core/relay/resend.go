@@ -17,12 +17,13 @@ import (
 )
 
 const (
-	passesPerDelay = 3
+	passesPerDelay = 3 // the number of passes per Timing.Resend
 	pageSize       = 100
-	// restPerWork is how many times longer a pass rests than it has worked on a page in vain. During an outage of the
-	// broker, each pass reads all outputs that wait.
+	// While a destination is blocked, a pass pauses after each page for restPerWork times as long as the page took.
+	// That limits the load: during an outage of the broker, each pass reads all outputs that wait.
 	restPerWork = 9
-	// overtakingTime limits a pass without [blocks]. A broker that recovers meanwhile gets later messages first.
+	// overtakingTime is how long a pass suspends its [blocks]. A broker that recovers meanwhile gets later messages
+	// first.
 	overtakingTime = 2 * time.Second
 )
 
@@ -168,7 +169,7 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 		return err
 	}
 
-	outputs, _ := wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
+	outputs, _ := wire.DecodeOutputs(record.Outputs) // undecodable outputs are left to a newer version
 	canResend := len(outputs.Kept) > 0 || outputs.Routed != nil
 	isForeign := !isOwn && outputs.Program != program()
 	if !canResend || isForeign {

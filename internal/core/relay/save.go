@@ -22,7 +22,7 @@ const (
 	// longMemory is how long other progress is remembered: unpublished messages with their contexts, returned messages
 	// whose event the router has not yet acked or nacked, and changes that the database has not accepted.
 	longMemory = 5 * time.Minute
-	// maxRemembered is the number of events above which all progress has the short memory.
+	// maxRemembered is the number of events above which shortMemory applies to all progress.
 	maxRemembered = 50_000
 	// changesPerTransaction keeps transactions short, because duplicates may wait for their locks.
 	changesPerTransaction = 500
@@ -144,7 +144,7 @@ func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map
 	}
 
 	var (
-		keys    []store.ShardKey // of the changes without a shard
+		keys    []store.ShardKey // the shard keys of the changes whose shard is unknown
 		located []*store.DB
 	)
 

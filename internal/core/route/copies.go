@@ -43,7 +43,8 @@ func (m *Messages) Check(
 // the presets.
 var brokerClient = regexp.MustCompile(`^(amqp|kafka|nats|redisstream|sql|googlecloud|gochannel|http)\.[A-Z]`)
 
-// areDifferentBrokers reports whether a handler is known to be a bridge, whose two topics only have the same name.
+// areDifferentBrokers reports whether a handler is known to subscribe to one kind of broker and publish to another.
+// Topics with the same name are then different topics.
 func areDifferentBrokers(subscriber, publisher string) bool {
 	from := brokerClient.FindStringSubmatch(subscriber)
 	to := brokerClient.FindStringSubmatch(publisher)

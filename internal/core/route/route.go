@@ -89,7 +89,7 @@ func (r *Statements) WarnOfLimit(limit int) {
 type Messages struct {
 	DB     *store.DB
 	Advice *advice.Log
-	// IsCopy reports whether the handler with the context ctx would take a message for the event.
+	// IsCopy reports whether the handler with the context ctx would identify msg as the event ev.
 	IsCopy func(ctx context.Context, msg *message.Message, ev identity.Event) bool
 }
 
@@ -106,7 +106,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	})
 
 	switch {
-	case innermost.Detached, own != nil && own.Detached:
+	case innermost.Detached, own != nil && own.Detached: // the context has left the transaction on purpose
 	case own != nil && member != nil:
 		return m.routeInTx(msg, own, member)
 	case own != nil:
@@ -122,7 +122,8 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 
 func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *process.Member) publish.Keeper {
 	switch {
-	case p.InOnce, publish.IsErrorReply(msg): // the next attempt skips a step, so its messages must not be dropped
+	// The next attempt skips a finished step of inbox.Once, and so would not publish its messages again.
+	case p.InOnce, publish.IsErrorReply(msg): // these messages must go out even if the attempt fails
 		return nil
 	case member.Open() && publish.IsNewRequest(msg, member.Call.Message):
 		m.Advice.Warn(advice.EarlyRequest, member.Call.Event.Consumer)

@@ -19,11 +19,12 @@ import (
 
 // Match is what a producer says about an event. ID is "" if no format matches.
 type Match struct {
-	Format           string // for people; never text from the message
+	Format           string // the format's name for display; never text from the message
 	ID, Source, Type string
 }
 
-// headerFormats have folded names. A generic name needs a companion: Spring, for example, sends a new "id" each time.
+// headerFormats lists the headers that carry ids, spelled as [FoldName] returns them. A generic header counts only if
+// its companion header is present too: Spring, for example, sends a new "id" each time.
 var headerFormats = []struct{ format, id, companion string }{
 	{format: "an event id header", id: "eventid"},
 	{format: "NServiceBus", id: "nservicebusmessageid"},
@@ -48,7 +49,8 @@ func Find(metadata map[string]string, body []byte) Match {
 		m = findInBody(body)
 	}
 
-	// Bridges also use this name for the transport's id, so envelopes come first.
+	// Bridges between brokers also use the header MessageId for the transport's id, so an id in the body has
+	// precedence.
 	if h := headers["messageid"]; m.ID == "" && strings.EqualFold(h.name, "MessageId") {
 		m = Match{Format: "MassTransit", ID: h.value}
 	}
@@ -101,7 +103,8 @@ func cloudEventsHeader(headers map[string]header, attribute string) string {
 	return ""
 }
 
-// envelopeMarks has a piece of each envelope. Searching for them is much cheaper than parsing every body.
+// envelopeMarks has a typical substring of each known JSON envelope. Searching for them is much cheaper than parsing
+// every body.
 var envelopeMarks = []string{`"specversion"`, `"TopicArn"`, `"detail-type"`, `"messageType"`, `"evt_`}
 
 func findInBody(body []byte) Match {

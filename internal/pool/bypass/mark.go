@@ -50,7 +50,7 @@ func start(fn func() error) error { return fn() }
 type marks struct {
 	start   uintptr
 	digits  [base]uintptr
-	unwinds [2]uintptr // of a panic and of runtime.Goexit
+	unwinds [2]uintptr // the callers of deferred functions during a panic and during runtime.Goexit
 }
 
 // stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds

@@ -46,8 +46,8 @@ func CallSite() string {
 		frame, more = frames.Next()
 
 		switch site := frame.File + ":" + strconv.Itoa(frame.Line); {
-		case isLibrary(frame.Function):
-		case strings.Contains(frame.File, "@v"), strings.Contains(frame.File, "/vendor/"):
+		case isLibrary(frame.Function): // never a call site
+		case strings.Contains(frame.File, "@v"), strings.Contains(frame.File, "/vendor/"): // @v: module cache
 			inDependency = cmp.Or(inDependency, site)
 		default:
 			return site

@@ -30,7 +30,7 @@ func (s *Statement) Report(query *sqltext.Statement) {
 	case s.InOuterTx && !query.PlainRead:
 		consumer, _ := s.Event.LogFields()["consumer"].(string)
 		s.Advice.Warn(advice.OuterTx, consumer)
-	case s.Deliberate:
+	case s.Deliberate: // the handler has chosen the pool, so there is nothing to report
 	case !query.PlainRead:
 		s.WarnOfCallSite(advice.WriteWithoutContext)
 	case query.ReadsTable && s.Session.MayHaveWritten():
@@ -185,8 +185,8 @@ func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error
 // lockAdvice is the fix for a statement that waits for its handler's locks.
 const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
 
-// WatchConn is [Statement.Watch] for a connection of database/sql. On an engine that cannot inspect locks, it limits a
-// write's wait instead.
+// WatchConn is like [Statement.Watch], but takes a connection of database/sql. On an engine that cannot inspect locks,
+// it limits a write's wait instead.
 func (s *Statement) WatchConn(
 	ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error,
 ) error {
@@ -229,7 +229,7 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 		err = s.fail(w.problem, lockAdvice)
 	}
 
-	if w.rolledBack { // the handler cannot ignore that
+	if w.rolledBack { // the transaction is gone, so even a deliberate statement fails the session
 		s.Session.Fail(err)
 	}
 
@@ -251,7 +251,8 @@ type lockWatch struct {
 	rolledBack   bool
 }
 
-// Checks in a row after which a statement is cancelled. A single check may see a wait that is about to end.
+// A statement is cancelled when this many checks in a row have found it blocked by its own handler, or by an unknown
+// transaction. A single check may see a wait that is about to end.
 const (
 	ownChecks     = 2
 	unknownChecks = 6

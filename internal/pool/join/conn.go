@@ -203,8 +203,8 @@ func (cs *connSession) noteResult(err error) {
 	}
 }
 
-// end assumes that the user has undone any change, unless a statement has failed. The real connection is then closed
-// after the transaction, instead of passing its state to the pool's next user.
+// end assumes that the user has undone any change, unless a statement has failed. After such a failure, the real
+// connection is closed after the transaction, instead of passing its state to the pool's next user.
 func (cs *connSession) end() {
 	if cs.changed && !cs.failed {
 		cs.scope.Tx().Leftovers.Add(-1)

@@ -44,7 +44,7 @@ func (m *limitMover) moveOnce() (limit int) {
 	}
 
 	m.virtual.SetMaxOpenConns(0)
-	m.virtual.SetMaxIdleConns(maxIdle) // the limit has lowered it
+	m.virtual.SetMaxIdleConns(maxIdle) // the user's SetMaxOpenConns has also lowered the idle limit
 
 	return limit
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// rows passes the rows of a real result, its source, on to the user's code, its reader. Under a handler, another
+// rows passes the rows of a real result (the source) on to the user's code (the reader). Under a handler, another
 // statement may need the connection and buffer the remaining rows, so the reader holds the cursor's lock while it uses
 // the source or the buffers.
 type rows struct {

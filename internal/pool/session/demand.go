@@ -68,11 +68,12 @@ func (s *Session) IsExposed() bool { return s.exposed.Load() }
 // gaveWay marks the reason of [Session.GiveWay].
 type gaveWay struct{ error }
 
-// GiveWay is [Session.Fail] for a transaction that must end only because others need its locks or its connection. The
-// handler's context stays valid until its next call of the session, which returns [ErrMustRetry].
+// GiveWay fails the session like [Session.Fail], but asks for a retry, since the transaction must end only because
+// others need its locks or its connection. The handler's context stays valid until its next call of the session, which
+// returns [ErrMustRetry].
 func (s *Session) GiveWay(reason error) { s.Fail(gaveWay{reason}) }
 
-// GiveWayNow is [Session.GiveWay] that also ends the transaction, without waiting for the handler.
+// GiveWayNow calls [Session.GiveWay] and also ends the transaction, without waiting for the handler.
 func (s *Session) GiveWayNow(reason error) {
 	s.GiveWay(reason)
 	if s.MayHaveCommitted() { // only the open connection can tell
@@ -82,8 +83,8 @@ func (s *Session) GiveWayNow(reason error) {
 	s.tx.End(nil)
 }
 
-// CanGiveWay reports false if a statement such as CALL may have committed a part of the handler's work, which a
-// repetition would double. Only servers that need a [store.Guard] commit in that way.
+// CanGiveWay reports false if a statement such as CALL may have committed a part of the handler's work, which a retry
+// would apply twice. Only servers that need a [store.Guard] commit in that way.
 func (s *Session) CanGiveWay() bool { return !s.mayHaveCommitted.Load() || s.tx.Guard == nil }
 
 // takeReported fails the session if Fail or GiveWay has been called.

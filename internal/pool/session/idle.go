@@ -59,7 +59,7 @@ func (s *Session) ifIdle(fn func(conn store.IdleConn)) (called bool) {
 	return s.ifIdleLocked(fn)
 }
 
-// ifIdleLocked is [Session.ifIdle] for a caller that holds s.mu.
+// ifIdleLocked is like [Session.ifIdle], but the caller holds s.mu.
 func (s *Session) ifIdleLocked(fn func(conn store.IdleConn)) (called bool) {
 	s.readAhead()
 

@@ -44,8 +44,9 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 	return nil
 }
 
-// overtake records the calling goroutine in the open transactions outside the scope. Only an InTx overtakes another
-// InTx, because a statement may come from a goroutine that the function of the InTx has started.
+// overtake marks the open nested transactions outside the scope as overtaken by the calling goroutine, which is about
+// to write or lock rows before they have ended. Only an InTx overtakes another InTx, because a statement may come from
+// a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
 	for _, sp := range sc.session.savepoints {
 		canBeOvertaken := sp.used || (sp.ofInTx && byInTx)

@@ -8,7 +8,7 @@ import (
 )
 
 // A handler counts as waiting for another commit if it repeats a read this often and this long. A loop that also writes
-// is more likely to be at work, so it gets more time, but less than the 50 s for which InnoDB lets the other
+// is more likely to be making progress, so it gets more time, but less than the 50 s for which InnoDB lets the other
 // transaction wait.
 const (
 	pollingReads       = 5

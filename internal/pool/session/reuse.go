@@ -45,7 +45,7 @@ func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	s.wrote.Store(false)
 	s.beginReads(h)
 
-	_, costly := s.dialect.(store.SpareKeeper)
+	_, costly := s.dialect.(store.SpareKeeper) // omitting pays only where a savepoint costs a round trip
 	s.reuse.omits = mayOmit && costly
 	s.reuse.callBegan = s.tx.Statements()
 	s.reuse.use = SavepointUse{}

@@ -215,7 +215,7 @@ func (s *Session) wakeWaiters() {
 	}
 }
 
-// noteUse restarts the time of [Session.SetTurnLimit].
+// noteUse restarts the idle time that [Session.SetTurnLimit] limits.
 func (s *Session) noteUse() {
 	if len(s.savepoints) > 0 {
 		s.lastUse = time.Now()

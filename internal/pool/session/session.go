@@ -44,7 +44,7 @@ type Session struct {
 	// These fields are used without mu.
 	callback         atomic.Pointer[string] // see Scope.EnterCallback
 	exposed          atomic.Bool            // user code has the sql.Tx itself, see Expose
-	reported         atomic.Pointer[error]  // by Fail; see takeReported
+	reported         atomic.Pointer[error]  // the reason passed to Fail; see takeReported
 	interrupt        atomic.Value           // a context.CancelCauseFunc, see SetInterrupt
 	mayHaveCommitted atomic.Bool            // see noteMayCommit
 	wrote            atomic.Bool            // see MayHaveWritten
@@ -56,10 +56,10 @@ type Session struct {
 	failure   error // why the transaction must not be committed
 	mustRetry bool  // see failForRetry
 
-	savepoints     []*savepoint  // open, innermost last
-	savepointCount int           // set so far, including released savepoints
+	savepoints     []*savepoint  // the open savepoints, innermost last
+	savepointCount int           // counts all savepoints set so far, even if they are released
 	released       chan struct{} // closed when a savepoint ends; nil if no goroutine waits for its turn
-	lastUse        time.Time     // of the connection, while a savepoint is open
+	lastUse        time.Time     // when the connection was last used; updated only while a savepoint is open
 	reuse          savepointReuse
 
 	isolation sql.IsolationLevel // LevelDefault until it is known
@@ -196,7 +196,7 @@ func (s *Session) failForRetry(reason error) {
 	}
 }
 
-// refuseForRetry is failForRetry during a handler's call, and returns the error for that call.
+// refuseForRetry calls failForRetry, and returns the error that the handler's current statement gets.
 func (s *Session) refuseForRetry(reason error) error {
 	s.failForRetry(reason)
 
@@ -287,7 +287,7 @@ func (s *Session) failAndRollBack(err error) error {
 
 // execOwn runs a statement of the session itself, such as SAVEPOINT.
 func (s *Session) execOwn(statement string) error {
-	if s.tx.Guard != nil { // saves the parse
+	if s.tx.Guard != nil { // without a guard, the statement need not be parsed
 		if err := s.admitByGuard(sqltext.Parse(statement).Command); err != nil {
 			return err
 		}

@@ -17,8 +17,8 @@ import (
 //	READ COMMITTED   whatever needs neither gap locks nor a stable view, see [accesses.admit]
 //
 // Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that
-// seems to wait for another commit returns from there to READ COMMITTED. tests/ordinary/levels_test.go runs the known
-// cases at each level.
+// seems to wait for another commit is moved from SERIALIZABLE to READ COMMITTED. tests/ordinary/levels_test.go runs the
+// known cases at each level.
 
 // SnapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
 type SnapshotKeeper interface {
@@ -35,10 +35,10 @@ func (e *IsolationError) Error() string {
 
 // snapshot tracks the snapshot that the transaction has at REPEATABLE READ.
 type snapshot struct {
-	taken    bool // a statement may have taken it
+	taken    bool // a statement may have taken the snapshot
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 
-	hasRead, needsGapLocks bool // at any level; see [Session.LocksAndReads]
+	hasRead, needsGapLocks bool // tracked at every isolation level; see [Session.LocksAndReads]
 }
 
 // accesses tracks the statements of a transaction of the user. On a pool, any other statement is a transaction of its
@@ -76,8 +76,8 @@ func (sc *Scope) NoteResult(query *sqltext.Statement, result sql.Result) {
 	}
 }
 
-// LocksAndReads reports whether READ COMMITTED could have falsified a statement of the handlers, and whether they have
-// sent a read that takes locks only at SERIALIZABLE.
+// LocksAndReads reports whether READ COMMITTED could have changed the result of a handler's statement, and whether the
+// handlers have sent a read that takes locks only at SERIALIZABLE.
 func (s *Session) LocksAndReads() (needsGapLocks, hasRead bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,6 +155,7 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
 	admitted := s.admitAccess(query.Access)
+	// A repeated read may be looking for another commit, which the snapshot would never show.
 	outdated := !admitted || (repeated && !s.adapted)
 
 	switch {
@@ -168,7 +169,8 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 }
 
 // admitExposure stops a handler before it uses the sql.Tx itself at the wrong level. The caller may be inside a
-// statement, so admitExposure does not wait for the lock, and then leaves the check to [Session.Settle].
+// statement, so admitExposure does not wait for the lock. If the lock is taken, it leaves the check to
+// [Session.Settle].
 func (s *Session) admitExposure() error {
 	if !s.mu.TryLock() {
 		return nil
@@ -178,7 +180,8 @@ func (s *Session) admitExposure() error {
 	return s.failAndRollBack(s.checkExposure())
 }
 
-// checkExposure is checkSnapshot for the statements that user code sends unseen, on the sql.Tx itself.
+// checkExposure asks for SERIALIZABLE if user code has the sql.Tx itself, and the statements that it sends there,
+// unseen by the session, could give other results than on a pool.
 func (s *Session) checkExposure() error {
 	inUse := s.exposed.Load() && s.failure == nil
 	if !inUse || !s.followsSnapshot() || s.admitAccess(sqltext.NoAccess) {
@@ -198,7 +201,8 @@ func (s *Session) followsSnapshot() bool {
 }
 
 // admitAccess records an access, and reports whether the table at the top of this file allows it. Code that has the
-// sql.Tx itself expects a transaction of its own at the default level, so it must be alone with the snapshot.
+// sql.Tx itself expects a transaction of its own at the default level, so no other statement may have taken the
+// snapshot.
 func (s *Session) admitAccess(access sqltext.Access) bool {
 	switch s.isolation {
 	case sql.LevelSerializable:
@@ -228,7 +232,7 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 	}
 
 	switch {
-	case !s.followsSnapshot():
+	case !s.followsSnapshot(): // the level that was just read keeps no snapshot, so nothing needs to change
 	case s.requested && !s.adapted && !s.tx.Batch, s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load():
 		s.handler.NoteUnfitIsolation(s.isolation)
 	default:

@@ -15,7 +15,7 @@ import (
 type statement struct {
 	ctx       context.Context
 	scope     *Scope
-	savepoint *savepoint // around this statement alone, see Handler.GuardsStatements; or nil
+	savepoint *savepoint // the statement's own savepoint, or nil; see Handler.GuardsStatements
 	sent      bool       // the server runs it, so its success shows that the transaction is not aborted
 
 	effects  sqltext.Effects
@@ -150,8 +150,8 @@ type sessionLocks struct {
 	held   []int // for each held lock, the value of writes when it was taken; innermost last
 }
 
-// noteLocks is called after a successful statement. A held lock counts as a leftover of the connection, because the
-// inbox may refuse the statement that releases the lock.
+// noteLocks is called after a successful statement. A held lock is counted in store.Tx.Leftovers, which keeps the
+// connection from being reused, because the inbox may refuse the statement that releases the lock.
 func (st statement) noteLocks() {
 	s := st.scope.session
 

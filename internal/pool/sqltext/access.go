@@ -19,6 +19,7 @@ const (
 	MixedAccess                 // may both read the snapshot and lock, through a subquery or a stored function
 )
 
+// rowlessVerbs begin the statements that reach no rows unless a further clause or a function call does.
 var rowlessVerbs = strings.Fields(`do release savepoint select set show signal use with`)
 
 // accessCheck finds the [Access].
@@ -57,8 +58,9 @@ func (c *accessCheck) add(t token) {
 		c.hasValues = true
 	case t.is("update") && !previous.is("for"), t.is("delete"):
 		c.writes = true
-	case t.is("of") && (previous.is("update") || previous.is("share")):
+	case t.is("of") && (previous.is("update") || previous.is("share")): // FOR UPDATE OF locks only some tables
 		c.hidden = true
+	// A name before a parenthesis is a function call, except in the head of an INSERT and in CREATE TEMPORARY TABLE.
 	case t == "(" && previous.isName() && (c.hasValues || (!c.inserts() && !c.second.is("temporary"))):
 		c.hidden = c.hidden || !isBuiltIn(previous)
 	}
@@ -108,7 +110,7 @@ func (c *accessCheck) result(e Effects) Access {
 		return c.search.result()
 	case c.writes, e.LocksRows:
 		return CurrentAccess
-	case current:
+	case current: // only session locks remain
 		return RowWrite
 	default:
 		return NoAccess

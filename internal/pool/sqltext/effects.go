@@ -31,14 +31,14 @@ var (
 		pg_advisory_unlock_all`)
 	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize rename
 		revoke start truncate unlock`)
-	beforeName = []string{"table", "if", "not", "exists", "pg_temp."}
+	beforeName = []string{"table", "if", "not", "exists", "pg_temp."} // the words that may precede a new table's name
 )
 
 // effectsCheck finds the [Effects].
 type effectsCheck struct {
 	found Effects
 
-	verb, table      token // of the current statement
+	verb, table      token // the current statement's first word, and the table that it creates
 	second, previous token // the last two tokens; second is the earlier token
 }
 
@@ -69,7 +69,7 @@ func (c *effectsCheck) add(t token) {
 	case previous.is("for") && (t.is("update") || t.is("share")), previous.is("share") && t.is("mode"),
 		previous.is("key") && (second.is("for") || second.is("no")) && (t.is("update") || t.is("share")):
 		e.LocksRows = true
-	case !verb.is("create"):
+	case !verb.is("create"): // the remaining cases concern only CREATE
 	case previous == verb && t.is("temporary"):
 		e.ChangesSession = true
 	case c.table == "" && previous.isAny(beforeName) && !t.isAny(beforeName):

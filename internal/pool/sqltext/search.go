@@ -11,10 +11,10 @@ type searchCheck struct {
 	clause   token // SET or WHERE; "" before both
 
 	changed  []string // the columns that SET assigns
-	joins    bool     // it names several tables
+	joins    bool     // the statement names several tables
 	hasKey   bool     // WHERE compares a column with given values
-	hasState bool     // SET changes such a column
-	hasID    bool     // such a column is "id"
+	hasState bool     // SET changes a column that WHERE compares
+	hasID    bool     // WHERE compares the column "id"
 	widens   bool     // WHERE has OR or NOT
 }
 

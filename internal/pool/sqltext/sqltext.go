@@ -61,7 +61,7 @@ func IsPlainRead(text string) bool {
 var (
 	readVerbs  = []string{"select", "with", "values", "show"}
 	writeVerbs = []string{"insert", "update", "delete", "merge", "replace", "copy"}
-	dataVerbs  = []string{"select", "insert", "update", "delete", "replace", "with"} // of a DataCommand
+	dataVerbs  = []string{"select", "insert", "update", "delete", "replace", "with"} // these verbs begin a DataCommand
 	writeWords = []string{"into", "insert", "update", "delete", "merge"}
 
 	// harmlessCalls are the keywords and built-in functions that commonly precede a parenthesis. Advancing a
@@ -85,10 +85,10 @@ type readCheck struct {
 
 func (c *readCheck) add(t token) {
 	switch {
-	case c.refuted:
+	case c.refuted: // no later token can change the result
 	case t == ambiguous, c.previous == ";",
 		c.previous == "" && !t.isAny(readVerbs),
-		t.isAny(writeWords) && !c.previous.is("for") && !c.previous.is("key"),
+		t.isAny(writeWords) && !c.previous.is("for") && !c.previous.is("key"), // FOR [NO KEY] UPDATE only locks
 		t == "(" && c.previous.isName() && !c.previous.isAny(harmlessCalls):
 		c.refuted = true
 	default:
@@ -102,14 +102,14 @@ func (c *readCheck) result() bool { return !c.refuted && c.previous != "" }
 type dataCheck struct {
 	single bool     // the text has no semicolon, so its first words decide
 	head   [3]token // the first words of the current statement
-	words  int      // in head
+	words  int      // the number of words in head
 
 	nonEmpty, proven, refuted bool
 }
 
 func (c *dataCheck) add(t token) {
 	switch {
-	case c.proven, c.refuted:
+	case c.proven, c.refuted: // no later token can change the result
 	case t == ambiguous, t == ";" && !c.headIsData():
 		c.refuted = true
 	case t == ";":
