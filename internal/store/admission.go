@@ -9,15 +9,15 @@ import (
 
 // Applicant describes a transaction in which user code is to run.
 type Applicant struct {
-	Context  context.Context // of the message; its end limits the wait
+	Context  context.Context // the message's context; its end limits the wait
 	ShardKey ShardKey
-	Timeout  time.Duration // of the transaction, from its admission; 0: no limit
+	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
 }
 
 // Admission allows a handler to take a connection. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
-	counted  bool        // by the gate
+	counted  bool        // the gate counts this handler, and must be told when it leaves
 	deadline time.Time   // when the applicant's timeout expires, or zero
 	expiry   *time.Timer // ends the admission at the deadline, or nil
 }
@@ -57,6 +57,7 @@ func (db *DB) termsFor(a Applicant) terms {
 		return terms{}
 	}
 
+	// checkHealth waits up to two probe timeouts for its lock, and then runs one probe.
 	longestHealthCheck := 3 * db.Timing.ProbeTimeout
 	t := terms{patience: a.Timeout + longestHealthCheck, cancelled: a.Context.Done(), timeout: a.Timeout}
 
@@ -115,7 +116,7 @@ func (a Admission) connected() {
 func (a Admission) end() {
 	if a.expiry != nil {
 		stopped := a.expiry.Stop()
-		if !stopped {
+		if !stopped { // the timer has fired, and calls leave itself
 			return
 		}
 	}
@@ -132,7 +133,7 @@ func (a Admission) leave() {
 	}
 
 	switch {
-	case !a.counted:
+	case !a.counted: // the handler has no place at the gate to give up
 	case timedOut:
 		a.db.gate.expel(a.db.Pool.DB)
 	default:

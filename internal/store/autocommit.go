@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. If
-// the driver allows it, Autocommit first runs fn without a transaction, which saves the statements that begin, set up
-// and commit. After any failure it repeats fn in a transaction, and only that transaction's error counts.
+// Autocommit runs periodic work, as [DB.Within] does. The work's statements must be safe to repeat, and need not be
+// committed together. If the driver allows it, Autocommit first runs fn without a transaction, which saves the
+// statements that begin, set up and commit. After any failure it repeats fn in a transaction, and only that
+// transaction's error counts.
 //
-// fn must use the context that it gets, and no query with arguments.
+// fn must use the context that it gets, and must not run a query that has arguments.
 func (db *DB) Autocommit(
 	ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error,
 ) error {
@@ -80,7 +81,7 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 	}
 
 	// A driver may send an unnamed statement and its arguments in two requests, which a pooler may pass to different
-	// connections of the server. A pooler follows a named statement.
+	// connections of the server. A named statement is safe, because the pooler keeps track of it.
 	stmt, err := tx.Conn.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err
@@ -90,7 +91,7 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 	return stmt.ExecContext(ctx, args...)
 }
 
-// queryText is like execText, for a query.
+// queryText sends a query that is not prepared for the pool.
 func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
 	if tx.SQL == nil {
 		return tx.Conn.QueryContext(ctx, statement, args...)

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Blocker says whose lock a statement on another connection waits for, from the view of a transaction.
+// Blocker says whether a statement on another connection waits for a lock of the handler's transaction, or for another
+// lock.
 type Blocker uint8
 
 // The blockers of a statement.
@@ -14,14 +15,14 @@ const (
 	NoBlocker      Blocker = iota
 	OwnBlocker             // the transaction, directly or through other waiting transactions
 	OtherBlocker           // only other transactions
-	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see for whose
+	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see who holds it
 )
 
 // LockInspector is a dialect whose server tells who waits for whom.
 type LockInspector interface {
 	// BackendID returns the server's id of a connection, or 0 if the server of tx has no such ids.
 	BackendID(ctx context.Context, tx *Tx, conn *sql.Conn) (int64, error)
-	// OwnBackendID is BackendID for the connection of a transaction.
+	// OwnBackendID returns the server's id of the transaction's own connection, or 0 if the server has no such ids.
 	OwnBackendID(ctx context.Context, conn IdleConn) (int64, error)
 	// FindBlocker returns what the running statement of a backend waits for.
 	FindBlocker(ctx context.Context, conn IdleConn, backend int64) (Blocker, error)

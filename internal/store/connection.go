@@ -81,6 +81,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			tx.poolWaits = waits
 		}
 
+		// Another connection does not help if a proxy drops prepared statements or has lost its server.
 		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
 		if !blameConn || tries <= 0 || ctx.Err() != nil {
 			return tx, err
@@ -139,12 +140,14 @@ func (tx *Tx) abandon(ctx context.Context, err error) error {
 
 		return err
 	case tx.SQL != nil && (meaning == Conflict || meaning == Locked || cancelledInMemory):
+		// The connection is intact, so it returns to the pool.
 		tx.End(err)
 
 		return fmt.Errorf("%w: %w", errNoTransaction, err)
 	case tx.SQL != nil:
 		_ = tx.SQL.Rollback()
 
+		// The connection works and the error is unknown, so the server has not understood the set-up statement.
 		if meaning == Other && !db.isBroken(conn) && ctx.Err() == nil {
 			err = fmt.Errorf("the server does not support the dialect %s: %w", db.Engine.Name(), err)
 		}

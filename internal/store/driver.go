@@ -14,7 +14,7 @@ import (
 
 // Driver describes a database/sql driver.
 type Driver struct {
-	Known bool
+	Known bool // the engine recognises and supports the driver
 	// WaitsForServer means that a statement does not return when its context ends, but only when the server answers.
 	WaitsForServer bool
 	// ReportsResults means that the driver tells whether a result is open; see [Tx.IfIdle].
@@ -142,8 +142,8 @@ func (db *DB) warnOfDriverVersion(weakness string) {
 	db.Settings.Advice.WarnAlways(advice.UnknownDriverVersion, errors.New(weakness), db.logFields())
 }
 
-// checkErrorCode warns once if the code of a server's error cannot be read. Only an error shows its type, so this check
-// cannot be part of detectDriver.
+// checkErrorCode warns once if the code of a server's error cannot be read. The driver's error type is not known until
+// an error occurs, so this check cannot be part of detectDriver.
 func (db *DB) checkErrorCode(err error) {
 	FindCode(err, func(err error) uint64 {
 		if !db.Engine.LacksCode(err) {
@@ -162,6 +162,7 @@ func (db *DB) checkErrorCode(err error) {
 
 // CheckDriver returns which guarantees are weaker with the pool's driver, or "" if none are.
 func (db *DB) CheckDriver(ctx context.Context) (weakness string, err error) {
+	// An empty transaction makes sure that detectDriver has run.
 	if err := db.Read(ctx, func(*Tx) error { return nil }); err != nil {
 		return "", err
 	}

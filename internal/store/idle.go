@@ -25,8 +25,8 @@ import (
 type IdleConn struct {
 	Tx *Tx // the handler's transaction, for its description only
 
-	// TxBackend is the server's id of the connection of Tx if this is another connection, or -1 if that id is unknown.
-	// It is 0 on the connection of Tx.
+	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
+	// runs Tx, or -1 if that id is unknown.
 	TxBackend int64
 
 	driverConn any
@@ -69,7 +69,8 @@ func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool
 	return called
 }
 
-// backendIDs are the server's ids of the connections whose transactions were exposed, by the driver's connection.
+// backendIDs maps a driver's connection to its id on the server. It has only connections that have had an exposed
+// transaction.
 type backendIDs struct {
 	mu  sync.Mutex
 	ids map[any]int64
@@ -105,8 +106,8 @@ func (tx *Tx) NeedsBackendID() bool {
 	return inspects && d.Known && !d.ReportsResults
 }
 
-// LearnBackendID prepares for [Tx.OnOtherConn], if [Tx.NeedsBackendID]. It costs one round trip in the life of a
-// connection.
+// LearnBackendID finds the server's id of the connection, which [Tx.OnOtherConn] needs. Call it only if
+// [Tx.NeedsBackendID] is true. It costs one round trip in the life of a connection.
 func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
 	backends := StateOf[backendIDs](tx.db)
 

@@ -22,8 +22,8 @@ type Ledger interface {
 	// Claim records the only event of a transaction as processed, and returns false if the event is already on record.
 	// If another open transaction has claimed the event, Claim waits for that transaction.
 	Claim(ctx context.Context, tx *Tx, event Event) (bool, error)
-	// ClaimBatch is Claim for a transaction with [Tx].Batch, and returns the keys of the new events. It waits only
-	// briefly, because the batch's other events wait too.
+	// ClaimBatch claims several events in a transaction that has [Tx].Batch set, and returns the keys of the new
+	// events. It waits only briefly, because the batch's other events wait too.
 	ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error)
 	// ClaimLeased claims events whose messages are stored, and locks the messages. It returns the keys of the events
 	// that were unprocessed and whose tokens are still valid.
@@ -78,7 +78,7 @@ type Event struct {
 	Key    identity.Key
 	Former *Event // the event's identity under inbox.WithFormerIdentity, or nil
 
-	Fingerprint Fingerprint // of the delivered payload
+	Fingerprint Fingerprint // the checksum of the delivered payload
 	ShardKey    ShardKey
 	UnlessHeld  OrderingKey // Claim skips the event while this ordering key is held, see [DB.PrepareClaim]
 }

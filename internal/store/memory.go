@@ -9,7 +9,8 @@ import (
 // MemoryEngine is an engine whose database may be in memory. Such a database is lost with its connection, so the end of
 // a context must not close that connection.
 type MemoryEngine interface {
-	// IsInMemory does not wait for other connections. If in doubt, the result is false.
+	// IsInMemory reports whether the database is in memory. It does not wait for other connections. If in doubt, the
+	// result is false.
 	IsInMemory(ctx context.Context, conn *sql.Conn) bool
 }
 
@@ -65,7 +66,7 @@ func (tx *Tx) withGrace(ctx context.Context, run func(ctx context.Context) error
 	err := run(extended)
 
 	cutShort := errors.Is(err, context.Canceled) || errors.Is(err, sql.ErrTxDone)
-	if cutShort && ctx.Err() != nil { // callers tell a deadline from a cancellation
+	if cutShort && ctx.Err() != nil { // return ctx's own error, so that callers can tell a deadline from a cancellation
 		return statementError{ctx.Err()}
 	}
 

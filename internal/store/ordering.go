@@ -24,6 +24,7 @@ func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
 
 	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, queue[:]), key))
 
+	// The shift makes the hash positive, and the lowest bit keeps it from being 0.
 	return OrderingKey(binary.BigEndian.Uint64(hash[:])>>1) | 1
 }
 

@@ -123,6 +123,7 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
+	// During an outage, awaitRecovery may hold the lock for a long time, and the result is already known.
 	locked := false
 	if !o.unavailable.Load() {
 		locked = o.probing.Acquire(waiting, 1) == nil
@@ -131,7 +132,7 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	if locked {
 		defer o.probing.Release(1)
 
-		if o.recovered.After(called) {
+		if o.recovered.After(called) { // an outage has ended while this call waited for the lock
 			return unavailable
 		}
 

@@ -173,7 +173,7 @@ func (o *Outages) prepareProbe(e evidence) {
 // holdState is the state of one call of Hold.
 type holdState struct {
 	keyOutages KeyOutages
-	outages    *Outages // of the shard on which the key was last found
+	outages    *Outages // the outages of the shard on which the key was last found
 	deadline   time.Time
 	reruns     int           // how often the handler was repeated after its connection broke
 	migrated   bool          // the work has been repeated after a migration
@@ -236,7 +236,7 @@ func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err
 	return h.outages.awaitRecovery(ctx)
 }
 
-// awaitMigration follows an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the
+// awaitMigration is called after an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the
 // deadline of the hold.
 func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithDeadline(ctx, h.deadline)
@@ -269,7 +269,7 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 		return nil
 	}
 
-	if h.backoff == h.outages.db.Timing.MaxProbeBackoff {
+	if h.backoff == h.outages.db.Timing.MaxProbeBackoff { // log only a problem that lasts
 		h.outages.logHeld(advice.RejectedStatements, cause)
 	}
 

@@ -31,7 +31,7 @@ type ShardKey driver.Value
 type Sharder interface {
 	// HomeKey returns the shard key of the rows that belong to no event.
 	HomeKey() ShardKey
-	// ListShards returns the names of the shards that serve. A name always stands for the same shard keys.
+	// ListShards returns the names of the shards that are in service. A name always stands for the same shard keys.
 	ListShards(ctx context.Context, conn Connection) ([]string, error)
 	// LocateKeys returns the name of each key's shard. Like ListShards, it works while shards are down.
 	LocateKeys(ctx context.Context, conn Connection, keys []ShardKey) ([]string, error)
@@ -112,7 +112,8 @@ func (c *cluster) readTopology(ctx context.Context, maxAge time.Duration) (*topo
 	return c.update(names, home[0], start), nil
 }
 
-// update keeps the DBs of the shards that still serve.
+// update replaces the topology, unless a newer topology has been read meanwhile. It reuses the DBs of the shards that
+// are still in service.
 func (c *cluster) update(names []string, home string, readAt time.Time) *topology {
 	c.updating.Lock()
 	defer c.updating.Unlock()
@@ -164,7 +165,7 @@ func (db *DB) IsRetired() bool {
 	return db.IsSharded() && !db.HasShards() && !slices.Contains(db.cluster.topology.Load().shards, db)
 }
 
-// KnownShards is Shards without asking the database.
+// KnownShards returns the shards that were last listed, without asking the database.
 func (db *DB) KnownShards() []*DB {
 	if !db.HasShards() {
 		return []*DB{db}
@@ -173,7 +174,7 @@ func (db *DB) KnownShards() []*DB {
 	return db.cluster.topology.Load().shards
 }
 
-// Shards returns the shards that serve, including those that are down. The caller must not change the slice.
+// Shards returns the shards that are in service, including shards that are down. The caller must not change the slice.
 func (db *DB) Shards(ctx context.Context) ([]*DB, error) {
 	if db.HasShards() {
 		if _, err := db.cluster.readTopology(ctx, topologyTTL); err != nil {

@@ -266,14 +266,14 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 	})
 }
 
-// prepared returns nil if the statement has to be sent as text.
+// prepared returns the prepared form of a statement, or nil if the statement has to be sent as text.
 func (tx *Tx) prepared(statement string) *sql.Stmt {
 	stmts := tx.db.prepared.Load()
 	if stmts == nil || tx.SQL == nil {
 		return nil
 	}
 
-	if tx.Inline != nil && tx.ShardKey == nil {
+	if tx.Inline != nil && tx.ShardKey == nil { // the engine wants inlined arguments; see Tx.Inline
 		return nil
 	}
 

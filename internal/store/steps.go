@@ -51,7 +51,8 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 // keepTimeout limits an attempt to keep a result, in case the server does not answer.
 const keepTimeout = 30 * time.Second
 
-// Keep is [DB.KeepStep]. If the caller is in a transaction, Keep gives up with [ErrStepTimeout].
+// Keep saves a step's result, as [DB.KeepStep] does. If the caller is in a transaction, Keep gives up after Timing.Step
+// and returns [ErrStepTimeout].
 func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, unleased bool) error {
 	if k.conn == nil {
 		return k.db.KeepStep(ctx, event, step, unleased)
@@ -151,9 +152,9 @@ func (db *DB) ReadSteps(ctx context.Context, event Event) ([]Step, error) {
 	return queryEvent(ctx, db, event, func(tx *Tx) ([]Step, error) { return db.Ledger.Steps(ctx, tx, event.Key) })
 }
 
-// ReadStepsBeside is ReadSteps for a caller that is in a transaction, and needs a second connection as a [StepKeeper]
-// does. In the caller's transaction, MySQL would fix the snapshot before the step, or at SERIALIZABLE lock the gap that
-// Keep has to fill.
+// ReadStepsBeside returns the kept results of an event to a caller that is in a transaction. Like a [StepKeeper], it
+// needs a second connection. If it read in the caller's transaction, MySQL would take the snapshot before the step
+// runs. At SERIALIZABLE, MySQL would lock the index gap into which Keep has to insert.
 func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, err error) {
 	keeper, err := db.StepKeeper(ctx, true)
 	if err != nil {
@@ -195,7 +196,7 @@ const (
 	PoisonCopy Relation = " (poison copy)"
 )
 
-// Link is a link from the key under which it was read.
+// Link points from the key under which it is stored to another key of the same event.
 type Link struct {
 	To       identity.Key
 	Relation Relation
@@ -250,7 +251,8 @@ func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
 //   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old
 //     processes skip the event, and means nothing to new processes: several events may have the same former identity.
 
-// MarkFormer makes the record of an event's former identity, which the transaction has claimed, a placeholder.
+// MarkFormer turns the record of an event's former identity into a placeholder. The transaction must have claimed that
+// record.
 func (tx *Tx) MarkFormer(ctx context.Context, e Event) error {
 	return tx.KeepLink(ctx, e.Former.Key, Link{e.Key, CurrentIdentity})
 }

@@ -98,7 +98,7 @@ func (t Tables) In(schema string) Tables {
 	return t
 }
 
-// Fill replaces placeholders in a statement: {ledger} and {outputs} are quoted tables, {:ledger} and {:due} quoted
+// Fill replaces placeholders in a statement: {ledger} and {outputs} are quoted tables, {:ledger} and {:due} are quoted
 // names of tables and indexes without the schema, and {schema} is the quoted schema.
 func (t Tables) Fill(statement string) string {
 	names := []string{
@@ -167,7 +167,7 @@ func (t Tables) RangesAround(now time.Time, period time.Duration) (ranges []Rang
 	from := StartOfPeriod(now, period).Add(-period)
 	ahead := max(periodsAhead, int((timeAhead+period-1)/period))
 
-	for range 2 + ahead {
+	for range 2 + ahead { // 2 counts the previous and the present period
 		ranges = append(ranges, t.RangeOf(from, from.Add(period)))
 		from = from.Add(period)
 	}

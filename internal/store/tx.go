@@ -62,7 +62,7 @@ type Tx struct {
 	hasGrace        bool      // see withGrace
 
 	sent        atomic.Int64 // counts statements
-	openResults atomic.Int32 // of Each; see IfIdle
+	openResults atomic.Int32 // counts the results that Each has open; see IfIdle
 	backendID   atomic.Int64 // see LearnBackendID; 0 if unknown
 	raw         sync.Mutex   // held by Raw
 	spare       spare
@@ -79,12 +79,13 @@ type Tx struct {
 // later statement by itself. Engaging a guard costs round trips, so it stays disengaged while the inbox sees every
 // statement succeed. The caller of its methods has exclusive use of the connection, and must roll back after an error.
 type Guard interface {
-	// Admit precedes each statement of a handler. mayEndTx says that the statement could end the transaction without
-	// failing, which engages the guard.
+	// Admit is called before each statement of a handler. mayEndTx says that the statement could end the transaction
+	// without failing, which engages the guard.
 	Admit(ctx context.Context, mayEndTx bool) error
-	// Engage follows a failed statement, and precedes statements that the inbox does not see. Further calls do nothing.
+	// Engage turns the guard on. It is called after a failed statement, and before statements that the inbox does not
+	// see. Further calls do nothing.
 	Engage(ctx context.Context) error
-	// IsEngaged is safe for concurrent use.
+	// IsEngaged reports whether the guard is on. It is safe for concurrent use.
 	IsEngaged() bool
 }
 

@@ -70,7 +70,7 @@ type Run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error
 type Duty struct {
 	Name              string
 	Succeeded, Failed Time
-	Err               string // of the last failure
+	Err               string // the error text of the last failure
 }
 
 // ScanDuty reads the columns duty, succeeded, failed and error.
@@ -90,7 +90,7 @@ func ScanExpiry(rows *sql.Rows, e *Expiry) error { return rows.Scan(&e.Key, &e.E
 // Position is a place in a list of events, which is ordered by these fields.
 type Position struct {
 	At  Time
-	Seq int64 // of dead letters, the order of storing; 0 for others
+	Seq int64 // breaks ties, usually by the order of storing; 0 if the list does not need it
 	Key identity.Key
 }
 
@@ -105,7 +105,7 @@ type NoteStatements interface {
 	// LockNote creates or locks a note, and keeps its text. It waits for the transaction's lock timeout, or for a
 	// second on MySQL.
 	LockNote(ctx context.Context, tx *Tx, name string) error
-	// Notes returns the notes whose names begin with a text that has no wildcards of LIKE.
+	// Notes returns the notes whose names begin with prefix, which must not contain LIKE wildcards.
 	Notes(ctx context.Context, tx *Tx, prefix string) ([]Note, error)
 	DeleteNotes(ctx context.Context, tx *Tx, names []string) error
 }

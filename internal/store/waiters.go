@@ -56,9 +56,9 @@ func InBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
-// connectForInbox is connect for the inbox's own statements. If they run in the background or have a near deadline, it
-// excludes their wait from serviceWaits, so that [Tx.BlocksPool] ignores it. Any other wait may be part of a deadlock,
-// as when a handler calls Inbox.Stats.
+// connectForInbox takes a connection for the inbox's own statements. If they run in the background or have a near
+// deadline, it excludes their wait from serviceWaits, so that [Tx.BlocksPool] ignores it. Any other wait may be part of
+// a deadlock, as when a handler calls Inbox.Stats.
 func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
 	deadline, hasDeadline := ctx.Deadline()
 	endsSoon := hasDeadline && time.Until(deadline) <= db.Timing.Statement

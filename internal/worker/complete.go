@@ -220,6 +220,7 @@ func (s *subscription) completeBatch(batch []completion) {
 		}
 
 		err := onShard(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+		// If resharding has spread the batch over several shards, halve it until each part is on one shard.
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
 			s.completeBatch(batch[len(batch)/2:])
@@ -279,7 +280,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	case queue.Done:
 		switch {
 		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue):
-			// See warnOfPoisonQueue.
+			// There is nothing more to report. warnOfPoisonQueue reports a failure that a poison queue has acked.
 		case c.Forgets:
 			s.host.Advice.WarnAlways(advice.ForgottenFailure, c.err, d.Event.LogFields())
 		default:
@@ -300,7 +301,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 
 		s.queuePoisonCopy(c.PoisonCopy)
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
-	case queue.Returned:
+	case queue.Returned: // the attempt does not count, so there is nothing to report
 	}
 }
 
@@ -314,7 +315,7 @@ func (c completion) historyWrite() queue.HistoryWrite {
 
 	var records []wire.Record
 
-	// The new error replaces the only other trace of these attempts.
+	// So far only the last error tells of the expired leases. It is about to be replaced, so add them to the history.
 	if n := row.crashes.expiries; n > 0 && c.Err != "" {
 		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
 		r := queue.FailureRecord(wire.LeaseExpired, cause)

@@ -80,8 +80,8 @@ func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted erro
 	}
 }
 
-// isRedelivered reports whether the broker has delivered a message before, perhaps to a process that it crashed.
-// Watermill's AMQP subscriber and the modules in brokers/ set these keys.
+// isRedelivered reports whether the broker has delivered a message before, perhaps to a process that crashed because of
+// the message. Watermill's AMQP subscriber and the modules in brokers/ set these keys.
 func isRedelivered(msg *message.Message) bool {
 	return msg.Metadata["_watermill_amqp_redelivered"] == "true" || msg.Metadata["nats_redelivered"] == "true"
 }

@@ -59,7 +59,7 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	c := completion{stage: s.Stage, err: s.Err, reported: s.Reported}
 	unpublished := s.Claim.Unpublished
 	verdict := s.Call.Verdict
-	ackedFailure := a.Acked && s.Call.Failed // as under a poison queue
+	ackedFailure := a.Acked && s.Call.Failed // for example, a poison queue acks a failed call
 	uncommitted := s.Stage == attempt.Handling || s.Stage == attempt.Lost
 
 	switch {
@@ -68,7 +68,7 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 		c.err = s.Partial
 	case s.Held:
 		c.Outcome = queue.Returned
-	case s.Unsent: // even after an ack, which InTx and a poison queue allow
+	case s.Unsent: // outputs can be unpublished despite an ack, with InTx or a poison queue
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
 	case ackedFailure && uncommitted && !unpublished:
 		c.Outcome = queue.Done
@@ -110,7 +110,7 @@ func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 		return nackBroker
 	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
 		return awaitBreaker
-	default: // also after the broker's ack deadline, which the next delivery would miss too
+	default: // this includes a missed ack deadline of the broker, which the next delivery would miss too
 		return storeFailed
 	}
 }

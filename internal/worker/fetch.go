@@ -103,7 +103,7 @@ func (s *subscription) fetch(
 
 	var (
 		fetched queue.Fetched
-		start   time.Time // before the leases began
+		start   time.Time // a time no later than the start of the leases
 	)
 
 	err = b.shard.Write(ctx, func(tx *store.Tx) (err error) {
@@ -252,7 +252,7 @@ func (b *backlog) stopTimer() {
 // shard.
 type backlogs struct {
 	mu       sync.Mutex
-	list     []*backlog // replaced, never changed
+	list     []*backlog // copied on write, so callers of all can read it without the lock
 	fetching sync.WaitGroup
 }
 
@@ -333,16 +333,16 @@ const (
 // start where the last one ended, and miss messages that became due before that position. These are found by two kinds
 // of rarer fetches:
 //
-//   - One per soonCommit starts further back. It finds messages that became due in a transaction slower than
+//   - One fetch per soonCommit starts further back. It finds messages that became due in a transaction slower than
 //     soonCommit.
 //   - One per poll interval starts at the beginning. It finds messages that were returned, that another process was
 //     about to lease, and those of transactions slower than lateCommit. If it is slow, the next one waits for
 //     restAfterFetch times its duration, up to longestRest.
 type cursor struct {
 	poll            time.Duration
-	near, back      queue.Cursor
-	backAt, wholeAt time.Time // when the next fetch from back, and from the beginning, is due
-	widerAt         time.Time // when to start further back than the last time
+	near, back      queue.Cursor // the starting points that allow for soonCommit and for lateCommit
+	backAt, wholeAt time.Time    // when the next fetch from back, and from the beginning, is due
+	widerAt         time.Time    // when to start further back than the last time
 }
 
 const (
@@ -373,7 +373,7 @@ func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took tim
 	whole := from == queue.Cursor{}
 	back := whole || from == c.back
 
-	if err == nil && f.Now != 0 { // otherwise the engine needs no cursors
+	if err == nil && f.Now != 0 { // Now is 0 if the engine needs no cursors
 		c.near = nextStart(f, limit, soonCommit)
 
 		if back {

@@ -145,7 +145,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return false
 	}
 
-	if a.ShardKey == d.Event.ShardKey { // a stored message has lost the key that the broker's subscriber gave it
+	if a.ShardKey == d.Event.ShardKey { // a stored message has lost the ordering key from the broker's subscriber
 		a.OrderingKey = cmp.Or(d.row.orderingKey, a.OrderingKey)
 	}
 

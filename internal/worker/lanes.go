@@ -16,11 +16,11 @@ import (
 type lanes[T any] struct {
 	db      *store.DB
 	eventOf func(T) store.Event
-	work    func(batch []T) // gets each event at most once
+	work    func(batch []T) // handles a batch, in which no event occurs twice
 	running *sync.WaitGroup
 
 	mu      sync.Mutex
-	queues  map[*store.DB][]T // has an entry for each goroutine
+	queues  map[*store.DB][]T // a shard has an entry as long as its goroutine runs
 	pending map[store.ShardKey]pendingKey
 }
 
@@ -121,7 +121,7 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 	return waiting[:n:n]
 }
 
-// shardKeysOf returns nil without sharding.
+// shardKeysOf returns the shard key of each item, or nil without sharding.
 func shardKeysOf[T any](items []T, eventOf func(T) store.Event) (keys []store.ShardKey) {
 	for _, item := range items {
 		key := eventOf(item).ShardKey

@@ -30,7 +30,7 @@ import (
 // turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
 type turns struct {
 	last    map[store.OrderingKey]turn
-	sweepAt int
+	sweepAt int // the size of last at which join removes the answered messages
 }
 
 // turn tells when a broker's message has been answered. The zero value stands for a key without an earlier message.
@@ -240,7 +240,8 @@ func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardK
 		key = sequenceKey
 	}
 
-	// A failure in the ticket's line would return the message to the broker, out of its order.
+	// The ticket orders by another key, so the next message must wait for this message's ack. If it were dispatched
+	// early, a failure of its predecessor would return it to the broker, out of its own key's order.
 	if key != "" && key != ticket.Key() {
 		ordering.FromContext(msg.Context()).KeepNext()
 	}
@@ -268,9 +269,9 @@ func ticketOf(arrived *message.Message) *ordering.Ticket {
 	return ordering.Unordered
 }
 
-// nameOrderingKey returns the printable ordering key of a message that is about to block it, since the table has only
-// its hash. It returns "" if the user's function no longer finds that key, for example because it needs the broker's
-// context.
+// nameOrderingKey returns the printable ordering key of a message that is about to block that key. It computes the key
+// again, because the table has only the key's hash. It returns "" if the user's function no longer finds that key, for
+// example because it needs the broker's context.
 func (d *delivery) nameOrderingKey() (name string) {
 	s := d.sub
 	if d.original == nil {

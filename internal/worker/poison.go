@@ -31,7 +31,7 @@ func (s *subscription) newPoisonCopy(dead store.Event, msg *message.Message, cau
 
 	row := relay.Row(outputs)
 
-	// The dead letter's transaction would fail for ever.
+	// Skip a copy that is too large for the server, or the dead letter's transaction would fail for ever.
 	if s.sizeLimit.bytes > 0 && len(row.Encoded) > s.sizeLimit.bytes {
 		err := fmt.Errorf("%d bytes exceed the server's %s", len(row.Encoded), s.sizeLimit.setting)
 		advice.OversizePoisonCopy.Log(s.host.Logger, err, dead.LogFields())
@@ -99,7 +99,7 @@ func (s *subscription) queuePoisonCopy(c *queue.PoisonCopy) {
 
 	select {
 	case s.poisonCopies <- c:
-	default:
+	default: // the channel is full; Inbox.Run publishes the saved copy later
 	}
 }
 

@@ -99,9 +99,11 @@ func (s *subscription) drainArrivals() {
 // that takes a moment. Without waiting for them, small and large batches would alternate.
 type pace struct {
 	size int
-	wait time.Duration // for more messages: a small share of the time that storing took
+	wait time.Duration // how long to wait for more messages: a small share of the time that storing took
 }
 
+// after returns the pace that follows a batch. The predicted size rises at once, but falls by only about an eighth per
+// batch.
 func (p pace) after(size int, took time.Duration) pace {
 	const share, longest = 8, time.Millisecond
 

@@ -19,7 +19,7 @@ import (
 //
 // The middleware cannot tell such a stray message from a real duplicate, so it only reports what it has skipped. The
 // report matters only if the stored message is then acked although nothing has completed its event. After a real
-// duplicate, that takes a handler without a transaction, which is repeated.
+// duplicate, that happens only if the handler uses no transaction. Such a handler then runs again.
 
 var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has " +
 	"replaced the message's context; derive the new context from msg.Context()")

@@ -85,7 +85,7 @@ func (s *subscription) noteUnstorable(arrived *message.Message, cause error) tim
 		s.host.Activity.Of(s.consumer).NoteStuck(ev.ID, cause)
 	}
 
-	if !isOversize { // the cause may be gone at once
+	if !isOversize { // the failure may be brief, so the pause starts short
 		return min(nackPause<<min(earlier, 10), maxNackPause)
 	}
 

@@ -15,7 +15,7 @@ type Workers struct {
 	calls     calls
 
 	mu            sync.Mutex
-	subscribers   map[*subscriber]int // with the number of running subscriptions
+	subscribers   map[*subscriber]int // the number of running subscriptions of each subscriber
 	subscriptions map[*subscription]struct{}
 	endWatch      func() // stops the watch and waits for it; nil without subscriptions
 }

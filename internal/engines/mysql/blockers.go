@@ -148,6 +148,7 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 
 			switch {
 			case waiter != reached[i] || slices.Contains(reached, blocker):
+				// The row is about another connection, or its blocker has been visited.
 			case isBlockedByTx(wait, txBackend):
 				return store.OwnBlocker
 			default:
@@ -160,7 +161,7 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	return found
 }
 
-// CancelStatement needs no privilege for a connection of the same user.
+// CancelStatement ends another connection's running statement. It needs no privilege for a connection of the same user.
 func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, id int64) error {
 	_, err := conn.Query(ctx, fmt.Sprintf(`KILL QUERY %d`, id))
 

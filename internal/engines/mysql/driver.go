@@ -15,18 +15,18 @@ var meanings = map[store.Meaning][]uint64{
 	store.Conflict:      {1020, 1213, 3101},
 	store.Locked:        {1205, 3572},                   // only the statement was rolled back
 	store.Missing:       {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
-	store.Forbidden:     {1142, 1143},                   // a table or a column
+	store.Forbidden:     {1142, 1143},                   // no privilege on a table or a column
 	store.DiskFull:      {1021, 1026, 1030, 1114},
-	store.Misconfigured: {1665}, // binlog_format
+	store.Misconfigured: {1665}, // binlog_format is STATEMENT
 	store.Outage: {
 		1290, 1792, 1836, // read-only, as after a failover
 		1037, 1041, // no memory
-		1040, 1203, 1226, 1461, // no connections or prepared statements
+		1040, 1203, 1226, 1461, // too many connections or prepared statements
 		1047, 1053, 1927, 3168, 4031, // the server starts or ends, or has ended the connection
 	},
 }
 
-// ClassifyError goes by the number of the error.
+// ClassifyError derives an error's meaning from its number.
 func (e Engine) ClassifyError(err error) store.Meaning {
 	n := errorNumber(err)
 	for meaning, numbers := range meanings {
@@ -74,7 +74,7 @@ func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 		idle_write_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */`)
 }
 
-// DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.
+// DescribeDriver recognises go-sql-driver/mysql, which closes the connection when a statement's context ends.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
 	if store.PackageOf(driverConn) == goSQLDriver {
 		return store.Driver{Known: true}
@@ -84,7 +84,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 		"the supported driver is go-sql-driver/mysql"}
 }
 
-// CheckDriver looks for the status flags.
+// CheckDriver reports a weakness if the connection's status flags cannot be read.
 func (Engine) CheckDriver(driverConn any) string {
 	if _, ok := readStatus(driverConn); !ok {
 		return "the transaction's status cannot be read, so each event costs extra statements"

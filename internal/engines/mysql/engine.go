@@ -1,8 +1,8 @@
 // Package mysql keeps the inbox in MariaDB, MySQL or Vitess. It has all SQL that the inbox sends there.
 //
-// A statement in a handler's transaction needs a twin in sharded.go. A routed statement may name a new column only in
-// an INSERT's column list, because vtgate's copy of the schema lags. Errors, not row counts, decide a claim, because
-// the counts depend on the driver's settings.
+// A statement in a handler's transaction needs a counterpart in sharded.go. A routed statement may name a new column
+// only in an INSERT's column list, because vtgate's copy of the schema lags. Errors, not row counts, decide a claim,
+// because the counts depend on the driver's settings.
 package mysql
 
 import (
@@ -92,6 +92,7 @@ func (Engine) Prepared() []string {
 	}
 }
 
+// duplicate is the error number of a duplicate key (ER_DUP_ENTRY).
 const duplicate = 1062
 
 // Supports returns true for the isolation levels of the SQL standard.

@@ -20,7 +20,7 @@ const (
 	// A savepoint disappears with its transaction, whether that commits or rolls back.
 	setMark     = `SAVEPOINT inbox_claimed`
 	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
-	noSavepoint = 1305
+	noSavepoint = 1305 // the error number for a savepoint that does not exist
 
 	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
 )
@@ -33,7 +33,7 @@ var errRolledBack = fmt.Errorf(
 type guard struct {
 	tx          *store.Tx
 	engaged     atomic.Bool
-	singleShard bool // Vitess refuses writes to a second shard
+	singleShard bool // changeSession has told Vitess to refuse writes to a second shard
 }
 
 // addGuard prepares a transaction that has claimed events for their handlers.
@@ -44,8 +44,9 @@ func addGuard(ctx context.Context, tx *store.Tx) error {
 
 	tx.Guard = &guard{tx: tx}
 
-	// An idle guard relies on the flags of an autocommitting session. A wrapper's hooks could ask for the transaction
-	// in the middle of a statement, when the guard cannot be engaged.
+	// Engage the guard at once in two cases. Without autocommit, or without readable flags, a disengaged guard cannot
+	// see the transaction end. With a wrapped driver, a hook could ask for the transaction in the middle of a
+	// statement, when the guard cannot be engaged.
 	if flags, _ := statusFlags(tx); flags&flagAutocommit == 0 || tx.IsWrapped() {
 		return tx.Guard.Engage(ctx)
 	}
@@ -133,8 +134,8 @@ func hasEnded(tx *store.Tx) bool {
 	return known && flags&flagInTransaction == 0
 }
 
-// IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these
-// writes belong to the event, so the transaction counts as open.
+// IsOpen checks that the claim still stands. If the handler of an event outside a batch has committed the claim and
+// kept writing, these writes belong to the event, so the transaction counts as open.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
 	if ended := hasEnded(tx); ended || !tx.Guard.IsEngaged() {
 		return !ended, nil

@@ -19,7 +19,7 @@ const (
 	blockingOf   = `FROM {payloads} AS p FORCE INDEX (blocking) WHERE ` + isBlocking + ` AND p.ordering_key = `
 )
 
-// isHeld returns a condition: the ordering key is held.
+// isHeld returns an SQL condition that is true if the ordering key is held.
 func isHeld(key string) string {
 	return `COALESCE((SELECT true ` + unfinishedOf + key + ` LIMIT 1), (SELECT true ` + blockingOf + key +
 		` LIMIT 1), false)`

@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// WeakestIsolation returns the level that every transaction has.
+// WeakestIsolation returns the lowest isolation level that a transaction can have.
 func (Engine) WeakestIsolation() sql.IsolationLevel { return sql.LevelReadUncommitted }
 
 // DefaultIsolation returns the isolation level of a transaction that began without options. MariaDB before 11.1 knows

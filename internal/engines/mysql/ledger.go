@@ -27,7 +27,7 @@ const (
 // Claim records an event as processed, unless it is on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	c := eventColumns(e)
-	c[0] = e.Key[:]
+	c[0] = e.Key[:] // claimOne takes the key as bytes, not in hexadecimal
 
 	statement := claimOne
 	args := routedArgs(tx, append(c, stamp(tx))...)

@@ -116,13 +116,13 @@ func insertMessages(
 	return tx.Run(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 }
 
-// MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it
-// gets a larger packet, which would look like an outage.
+// MaxMessageSize returns the server's packet size, less a sixteenth for the rest of the statement. The server closes
+// the connection when it gets a larger packet, which would look like an outage.
 func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
 	bytes, err = store.Get[int](ctx, tx, `SELECT @@max_allowed_packet`)
 	setting = "max_allowed_packet"
 
-	if isVitess(tx) { // a literal can have twice the size of its value
+	if isVitess(tx) { // a hexadecimal literal has twice the size of its value
 		bytes = min(bytes, maxVitessPacket) / 2
 		setting += ", of which Vitess uses half, and at most 8 MiB"
 	}
@@ -149,6 +149,7 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
 // leaseFetched sets attempts and last_error first, because MySQL sets columns one after another.
 const (
+	// newAttempt is false if a fetch takes over a lease that expired before the last outage ended.
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
 	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
 		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`

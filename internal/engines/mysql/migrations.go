@@ -48,7 +48,8 @@ const (
 	indexMissing = 1176
 )
 
-// ApplyStatement accepts that a concurrent migration has just added the same column or index.
+// ApplyStatement runs a migration's statement. It is not an error if a concurrent migration has just added the same
+// column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
 	if _, err := tx.SQL.ExecContext(ctx,
 		statement); errorNumber(err) != indexExists && errorNumber(err) != columnExists {
@@ -132,7 +133,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 // isAbsent reports whether an error says that a table or its database does not exist.
 func isAbsent(err error) bool { return errorNumber(err) == 1146 || errorNumber(err) == 1049 }
 
-// ProbeTable neither reads rows nor takes locks.
+// ProbeTable checks that a table has its columns and indexes. It neither reads rows nor takes locks.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	columns := shape.Columns()
 	indexes := "PRIMARY"
@@ -172,7 +173,8 @@ var writeProbes = []string{
 	`UPDATE {upkeep} SET ends_at = NULL WHERE false`,
 }
 
-// ProbeWrites needs a server that takes writes. Its error names every missing privilege.
+// ProbeWrites fails unless the server accepts writes and the user may write to the tables. Its error names every
+// missing privilege.
 func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	var denied []error
 
@@ -196,5 +198,5 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 		ORDER BY t.TABLE_SCHEMA <> DATABASE(), t.TABLE_SCHEMA, t.TABLE_NAME`)
 }
 
-// Additions are columns of the existing tables.
+// Additions returns the columns that later migrations add to the ledger and the outputs.
 func (Engine) Additions() []schema.Addition { return schema.Additions("ledger", "outputs") }

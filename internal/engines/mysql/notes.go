@@ -24,7 +24,7 @@ func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	})
 }
 
-// Notes reads a range of the primary key.
+// Notes returns the notes whose names begin with prefix. It reads a range of the primary key.
 func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.Note, error) {
 	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?`,
 		prefix+"%")

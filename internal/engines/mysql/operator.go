@@ -163,7 +163,7 @@ func (Engine) Search(
 		ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
-// attempted holds for a message p that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message p that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
@@ -190,6 +190,8 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 		messages, keyList(keys))
 }
 
+// countSpan counts the events of one span by consumer. Keys below X'80' begin with a time in milliseconds (12
+// hexadecimal digits). The other events are counted by the time of their processing.
 var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
 	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e GROUP BY e.consumer
 	UNION ALL SELECT ?, false, e.consumer, COUNT(*), ` + micros("MAX(e.processed_at)") + `
@@ -200,7 +202,8 @@ var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.
 // span.
 const spansPerStatement = 10
 
-// Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
+// Counts counts events by span and consumer. It reads the ledger, which is stored in the order of its keys, and the
+// index of processed events.
 func (Engine) Counts(
 	ctx context.Context, tx *store.Tx, spans []operator.Span, limit int,
 ) (counts []operator.Count, err error) {
@@ -293,7 +296,7 @@ func (Engine) Stats(
 		GROUP BY l.consumer ORDER BY l.consumer`, args...)
 }
 
-// Size asks the catalog, whose figures are estimates.
+// Size returns the catalog's estimate of the tables' size.
 func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	t := tx.Tables
 	if isVitess(tx) { // the database behind a keyspace has another name
@@ -308,8 +311,8 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 	return s, err
 }
 
-// NewestUnfinished reads the index of dead letters. Its entries without dead_at are the unfinished messages, in the
-// order of the primary key.
+// NewestUnfinished returns a page of unfinished messages, newest first. It reads the index of dead letters. Its entries
+// without dead_at are the unfinished messages, in the order of the primary key.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.seq, p.key FROM {payloads} AS p FORCE INDEX (dead)
 		WHERE p.dead_at IS NULL AND p.seq < ? ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, before, limit)

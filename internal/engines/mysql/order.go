@@ -14,8 +14,8 @@ import (
 // lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
 const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
 
-// serverRun changes when the server restarts or another server takes over. Above a counter of 24 bits, UUID_SHORT has
-// the server's id and start time. An overflow of the counter only resets the bounds.
+// serverRun changes when the server restarts or another server takes over. The low 24 bits of UUID_SHORT are a counter,
+// and the other bits hold the server's id and start time. An overflow of the counter only resets the bounds.
 const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
 
 // LockOrder uses row locks, because MySQL's named locks last for the session instead of the transaction. It returns
@@ -33,8 +33,8 @@ type head struct {
 	key      store.OrderingKey
 	requeued bool
 	row      rowID
-	due      bool // or leased
-	blocked  bool // by a dead letter of its key
+	due      bool // the message is due or leased
+	blocked  bool // a dead letter blocks the message's ordering key
 }
 
 const (
@@ -95,7 +95,7 @@ func (Engine) MakeDue(
 			newBounds[h.key] = h.row.seq
 		}
 
-		if !first[h.key].requeued {
+		if !first[h.key].requeued { // a requeued message goes before the key's other messages
 			first[h.key] = h
 		}
 	}

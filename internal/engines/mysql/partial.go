@@ -26,7 +26,7 @@ func (Engine) MayHaveEnded(tx *store.Tx) (working bool) {
 	return working
 }
 
-// IsClaimedBy compares the stamp in the row.
+// IsClaimedBy reports whether the event's row has this stamp.
 func (Engine) IsClaimedBy(ctx context.Context, tx *store.Tx, stamp string, key identity.Key) (bool, error) {
 	found, err := store.Get[string](ctx, tx, stampOf, routedArgs(tx, key[:])...)
 

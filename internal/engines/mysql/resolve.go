@@ -13,7 +13,7 @@ import (
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
 // WriteHistories writes history records to the end of stored messages. It skips a message whose row, with its other
-// columns, would no longer fit into a packet.
+// columns, would no longer fit into a packet. It allows 16384 bytes for these columns.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
@@ -27,7 +27,7 @@ func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.H
 const (
 	never = `'9999-12-31 23:59:59'` // store.Never
 
-	// isBlocking holds for a dead letter p that blocks its ordering key.
+	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never
 )
 
@@ -76,7 +76,8 @@ func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.K
 	return tx.Run(ctx, `UPDATE {payloads} SET message = ? WHERE "key" = ?`, data, key[:])
 }
 
-// ScanDeadLetters reads messages only if there is a text to find.
+// ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
+// find.
 func (Engine) ScanDeadLetters(
 	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 ) ([]operator.Candidate, error) {
@@ -94,8 +95,8 @@ func (Engine) ScanDeadLetters(
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
 }
 
-// KeepSteps takes shard keys from the events' records. ON DUPLICATE KEY UPDATE would need the privilege to update
-// steps.
+// KeepSteps saves steps of several events, with the shard keys of the events' records. It uses INSERT IGNORE, because
+// ON DUPLICATE KEY UPDATE would need the privilege to update steps.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
 	return tx.Run(ctx, `INSERT IGNORE INTO {steps} ("key", step, result[[, shard_key]])
 		SELECT l.key, UNHEX(r.step), UNHEX(r.result)[[, l.shard_key]]

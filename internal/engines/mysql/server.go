@@ -28,6 +28,7 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 	var version, comment string
 	err = conn.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment)
 	if err != nil {
+		// The connection works, but the error has no MySQL number, so this is another kind of server.
 		if errorNumber(err) == 0 && conn.Conn.PingContext(ctx) == nil {
 			err = errors.Join(errUnsupported, err)
 		}
@@ -35,9 +36,9 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 		return found, err
 	}
 
-	found = server{} // without the expired keyspace
+	found = server{} // forget the expired description of the keyspace
 
-	// vtgate's version can be configured.
+	// vtgate can be configured to report any version, so its version comment is checked too.
 	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") {
 		found.keyspace, err = inspectKeyspace(ctx, conn)
 		if err != nil {

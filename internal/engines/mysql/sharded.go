@@ -68,8 +68,8 @@ const (
 	routedKnown  = known + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
-	// routedOutputs names the columns of migration 9 only in its list. In an expression, vtgate would refuse them until
-	// it has noticed the migration.
+	// routedOutputs names the columns of migration 9 only in its column list. In an expression, vtgate would refuse
+	// them until it has noticed the migration.
 	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` +
 		nowIfWaiting + `, ?)`
 )
@@ -91,8 +91,8 @@ func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Tok
 	return claimed, err
 }
 
-// ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds
-// its event processed.
+// ClaimOrphan records an unprocessed event as processed if it has no message. If a message is stored meanwhile, its
+// worker finds the event processed.
 func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
 	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`,
 		routedArgs(tx, key[:])...)
@@ -124,7 +124,8 @@ func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, out
 	}
 }
 
-// StoreOutputs leaves it to IsOpen to check that a routed transaction still has its claim.
+// StoreOutputs stores an event's outputs. In a routed transaction it does not check that the event is on record,
+// because IsOpen checks the claim.
 func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs) (bool, error) {
 	if tx.ShardKey == nil {
 		return e.Engine.StoreOutputs(ctx, tx, key, o)
@@ -174,7 +175,7 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 		routedArgs(tx, step, result, key[:])...)
 }
 
-// Fetch also reads the shard keys of the messages.
+// Fetch leases due messages as [Engine.Fetch] does, and also reads their shard keys.
 func (e Sharded) Fetch(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
 ) (queue.Fetched, error) {
@@ -265,7 +266,7 @@ func (e Sharded) ApplyStatement(ctx context.Context, tx *store.Tx, statement str
 	})
 }
 
-// Columns refuses tables that were created for another kind of shard key, or for none.
+// Columns returns a table's columns. It refuses tables that were created for another kind of shard key, or for none.
 func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
 	columns, err := e.Engine.Columns(ctx, tx, table)
 	if err != nil || len(columns) == 0 {
@@ -282,7 +283,7 @@ func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) (
 	return columns, e.checkKeyType(ctx, tx, table)
 }
 
-// ProbeTable also checks the column shard_key.
+// ProbeTable checks a table as [Engine.ProbeTable] does, and also checks the column shard_key.
 func (e Sharded) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	if _, err := e.Columns(ctx, tx, tx.Tables.Named(shape.Name)); err != nil {
 		return err

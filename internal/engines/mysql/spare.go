@@ -7,7 +7,7 @@ var _ store.SpareKeeper = Engine{}
 // CanKeepSpare returns true: the guard notices if the server has ended the transaction.
 func (Engine) CanKeepSpare(*store.Tx) bool { return true }
 
-// RenewSpare relies on a savepoint replacing an older savepoint of the same name.
+// RenewSpare returns a plain SAVEPOINT, which replaces an older savepoint of the same name.
 func (Engine) RenewSpare() string { return `SAVEPOINT ` + store.SpareName }
 
 // ReleaseSpare returns "": a savepoint is only a position in the undo log.

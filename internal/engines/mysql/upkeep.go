@@ -54,7 +54,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 
-// ScanExpiredByKey reads the primary key, in whose order the table is stored.
+// ScanExpiredByKey tests the next events whose keys contain a time. It reads the primary key, in whose order the table
+// is stored.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
@@ -63,8 +64,8 @@ func (Engine) ScanExpiredByKey(
 		int64(before), after[:], limit)
 }
 
-// ScanExpiredByTime reads an index that has all events. ScanExpiredByKey has already found the expired events whose
-// keys contain a time.
+// ScanExpiredByTime finds expired events whose keys contain no time. It reads an index that has all events.
+// ScanExpiredByKey has already found the expired events whose keys contain a time.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
@@ -77,7 +78,7 @@ func (Engine) ScanExpiredByTime(
 		int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
 }
 
-// Purge skips rows that other transactions have locked.
+// Purge deletes the expired events among keys. It skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
 	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
@@ -87,7 +88,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 	return int64(len(old)), err
 }
 
-// PurgeSteps reads the oldest steps first.
+// PurgeSteps deletes old steps whose events are not on record, oldest first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx,
 		`DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL

@@ -20,7 +20,7 @@ type keyspace struct {
 	target          string // the database in the DSN, such as "shop" or "shop@primary"
 	transactionMode string
 	sharded         bool
-	vindex          string // of all the inbox's tables; "" unless they have the same vindex on shard_key
+	vindex          string // the vindex on shard_key that all the inbox's tables share, or ""
 	readAt          time.Time
 	isolation       atomic.Pointer[string] // the sessions' default level; nil until it has been read from a shard
 
@@ -120,7 +120,7 @@ func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey boo
 	return found.keyspace, nil
 }
 
-// ListShards returns one shard without a name if the server is not Vitess.
+// ListShards returns the names of the keyspace's shards, or one shard without a name if the server is not Vitess.
 func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []string, err error) {
 	k, err := checkedKeyspace(ctx, conn, true)
 	if k == nil {
@@ -141,7 +141,8 @@ func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []s
 	return names, err
 }
 
-// LocateKeys queries the vindex, see https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
+// LocateKeys returns the name of each key's shard. It queries the vindex, see
+// https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
 func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []store.ShardKey) ([]string, error) {
 	k, err := checkedKeyspace(ctx, conn, true)
 	if k == nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// PrepareSession refuses a sharded keyspace.
+// PrepareSession acts only on Vitess. It refuses a sharded keyspace, and keeps the transaction's isolation level from
+// staying in the session.
 func (Engine) PrepareSession(
 	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
 ) (*sql.TxOptions, error) {
@@ -82,7 +83,7 @@ func (k *keyspace) prepareIsolation(
 		return nil, err
 	}
 
-	// A snapshot suits a transaction that only reads.
+	// Either level suits a transaction that only reads, so the session's level need not change.
 	if onlyReads(limits) && (level == sql.LevelRepeatableRead || level == sql.LevelReadCommitted) {
 		return &sql.TxOptions{}, nil
 	}
@@ -96,8 +97,8 @@ func (k *keyspace) prepareIsolation(
 
 // avoidReservation prepares a session for SET while it is pinned. If a session's first setting is made while it is
 // pinned, the tablet reserves a connection for it, and from then on every transaction on another shard counts as
-// spanning two. So the first setting is made unpinned. That needs the keyspace's first shard; while that shard is down,
-// the connection is used only once.
+// spanning two shards. So the first setting is made unpinned. That needs the keyspace's first shard; while that shard
+// is down, the connection is used only once.
 func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 	var hasSettings sql.NullBool
 
@@ -125,7 +126,7 @@ func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 	return nil
 }
 
-// SetUpTx checks now and then that Vitess applies the isolation level of the inbox's own transactions.
+// SetUpTx checks once per keyspaceTTL that Vitess applies the isolation level of the inbox's own transactions.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) error {
 	k := serverOf(tx).keyspace
 	if k == nil || onlyReads(limits) || limits == nil || tx.ShardKey != nil || k.appliesSettings.Load() {
@@ -197,11 +198,12 @@ func withStreaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 		`SET workload = @inbox_workload`, fn)
 }
 
-// IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a
-// statement that it cannot plan or that writes to a second shard.
+// IsBackendLost reports whether Vitess has lost its connection to a shard. It has to read the error's text: Vitess uses
+// the numbers 1105 and 1317 for an unavailable shard, and also for a statement that it cannot plan or that writes to a
+// second shard.
 func (e Engine) IsBackendLost(err error) bool {
 	switch errorNumber(err) {
-	case 2002, 2003, 2006, 2013: // the tablet's connection to MySQL
+	case 2002, 2003, 2006, 2013: // the tablet cannot connect to MySQL, or has lost its connection
 		return true
 	case 1053, 1105, 1290, 1317:
 		text := e.Redact(err).Error()

@@ -27,8 +27,8 @@ func executeEach(query string) string {
 		`) LOOP EXECUTE command; END LOOP; END $$`
 }
 
-// publicGrants selects, as a, the grants on a table c to PUBLIC and to the roles of hosted HTTP APIs. revokeGrant
-// builds the statement that revokes such a grant.
+// publicGrants selects the grants on a table c to PUBLIC and to the roles of hosted HTTP APIs. Its alias is "a".
+// revokeGrant builds the statement that revokes such a grant.
 const (
 	publicGrants = `LATERAL (SELECT DISTINCT COALESCE(r.rolname, 'public') AS grantee
 		FROM aclexplode(c.relacl) AS a LEFT JOIN pg_catalog.pg_roles AS r ON r.oid = a.grantee
@@ -52,7 +52,7 @@ func (Engine) EnableRowSecurity(t store.Tables) string {
 		WHERE NOT c.relrowsecurity ORDER BY c.relname`)
 }
 
-// CountRowSecurity reads the catalog.
+// CountRowSecurity counts the inbox's tables with and without row-level security.
 func (Engine) CountRowSecurity(ctx context.Context, tx *store.Tx) (on, off int, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&on, &off) },
 		`SELECT count(*) FILTER (WHERE c.relrowsecurity), count(*) FILTER (WHERE NOT c.relrowsecurity) FROM `+
@@ -114,8 +114,8 @@ var commands = []tableCommands{
 }
 
 // accessGaps requires a policy for every command that is required or granted: without a policy, SELECT, UPDATE and
-// DELETE succeed and find no rows. Of a policy's expression it only recognises the constant false. The column access is
-// a [schema.Access].
+// DELETE succeed and find no rows. It does not evaluate a policy's expression, and only recognises the constant false.
+// The column access is a [schema.Access].
 const accessGaps = `WITH used AS MATERIALIZED (
 		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access, strpos(t.required, u.command) > 0 AS required,
 			u.command || COALESCE(' (' || a.attname || ')', '') AS privilege,
@@ -149,7 +149,8 @@ const accessGaps = `WITH used AS MATERIALIZED (
 		format('DROP POLICY %I ON %s', polname, name), bool_or(granted), min(relname), bit_or(access)
 	FROM policies WHERE NOT polpermissive AND expression = 'false' GROUP BY name, polname`
 
-// AccessGaps reads the catalog, so that one call finds all gaps.
+// AccessGaps returns the privileges and policies that the role lacks. It reads the catalog, so that one call finds all
+// gaps.
 func (Engine) AccessGaps(ctx context.Context, tx *store.Tx) ([]schema.AccessGap, error) {
 	scan := func(rows *sql.Rows, gap *schema.AccessGap) error {
 		return rows.Scan(&gap.Problem, &gap.Fix, &gap.Silent, &gap.Table, &gap.Access)

@@ -41,7 +41,8 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, pid int64) (
 	}
 }
 
-// FindWaiters needs no privilege, but sees the text only of the statements of its own role.
+// FindWaiters returns the statements that wait for the transaction's locks. It needs no privilege, but cannot see the
+// text of other roles' statements.
 func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Duration) (statements []string, err error) {
 	if conn.TxBackend == 0 { // a server that hides these views must not abort the handler's transaction
 		if _, err := conn.Query(ctx, `SAVEPOINT inbox_waiters`); err != nil {
@@ -54,7 +55,7 @@ func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Durat
 			err = errors.Join(err, undone, released)
 		}()
 
-		// A transaction keeps its first view.
+		// The server caches pg_stat_activity for the whole transaction, so clear that cache.
 		if _, err := conn.Query(ctx, `SELECT pg_stat_clear_snapshot()`); err != nil {
 			return nil, err
 		}
@@ -67,7 +68,7 @@ func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Durat
 	return slices.Concat(rows...), err
 }
 
-// CancelStatement needs no privilege for a backend of the same role.
+// CancelStatement ends another connection's running statement. It needs no privilege for a backend of the same role.
 func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, pid int64) error {
 	_, err := conn.Query(ctx, fmt.Sprintf(`SELECT pg_cancel_backend(%d)`, pid))
 

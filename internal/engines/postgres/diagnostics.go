@@ -42,10 +42,11 @@ var durabilityQueries = []store.RiskQuery{
 	},
 }
 
-// DurabilityQueries read the settings that apply to their connection.
+// DurabilityQueries returns the queries that find risky settings. Each sees the settings of the connection that runs
+// it.
 func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 
-// OverdueMessages reads all messages that are due or leased.
+// OverdueMessages returns the first message of each stalled queue. It reads all messages that are due or leased.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
 		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)

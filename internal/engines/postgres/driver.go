@@ -31,13 +31,13 @@ var meanings = map[string]store.Meaning{
 	"53100": store.DiskFull,   // disk_full
 	"26000": store.Unprepared, // invalid_sql_statement_name
 	"42P05": store.Unprepared, // duplicate_prepared_statement
-	"25006": store.Outage,     // read_only_sql_transaction: the server is the primary no longer, or not yet
+	"25006": store.Outage,     // read_only_sql_transaction: the server is no longer, or not yet, the primary
 
 	// Classes: connection exception, insufficient resources, operator intervention (such as a shutdown), system error.
 	"08": store.Outage, "53": store.Outage, "57": store.Outage, "58": store.Outage,
 }
 
-// ClassifyError goes by the SQLSTATE, which the errors of lib/pq and pgx provide.
+// ClassifyError derives an error's meaning from the SQLSTATE, which the errors of lib/pq and pgx provide.
 func (Engine) ClassifyError(err error) store.Meaning {
 	var coded interface{ SQLState() string }
 	if !errors.As(err, &coded) || len(coded.SQLState()) != 5 {
@@ -52,7 +52,7 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	return meanings[state[:2]]
 }
 
-// DescribeDriver knows lib/pq and pgx.
+// DescribeDriver recognises lib/pq and pgx.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
 	switch store.PackageOf(driverConn) {
 	case libPQ:
@@ -71,7 +71,7 @@ const (
 	pgxStdlib = "github.com/jackc/pgx/v5/stdlib"
 )
 
-// CheckDriver looks for the interrupter and the transaction's status.
+// CheckDriver reports a weakness if it cannot find the connection's interrupter or transaction status.
 func (e Engine) CheckDriver(driverConn any) string {
 	switch {
 	case e.Interrupter(driverConn) == nil:
@@ -133,9 +133,9 @@ func readStatus(tx *store.Tx) (status byte, err error) {
 	return status, err
 }
 
-// statusOf returns a function that reads the transaction status which the server sent with its last answer from the
-// driver's connection, or nil if the driver is neither lib/pq nor pgx. lib/pq checks the status in Commit, but pgx does
-// not: it takes a COMMIT outside of a transaction, which only causes a warning, for a success.
+// statusOf returns a function that reads the transaction status from the driver's connection, or nil if the driver is
+// neither lib/pq nor pgx. The server sends that status with each answer. lib/pq checks the status in Commit, but pgx
+// does not: it takes a COMMIT outside of a transaction, which only causes a warning, for a success.
 //
 // It uses reflection, so that this package depends on no driver. lib/pq has the status in a field. pgx's connection has
 // methods that return types of its own. Their names must be constants here: with a variable name, the linker would keep

@@ -74,11 +74,11 @@ func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// useIndexes is for the inbox's own transactions. Their statements must not depend on the planner's statistics, which
-// are always outdated for a queue. A plan made while the table was empty, or had few messages due, would read or sort a
-// whole backlog each time. And if the planner expects one row, it joins by reading a whole index. So statements look
-// rows up by = ANY (array) or by a subquery that returns a value. They contain no EXISTS, which is a join, and no joins
-// without such a lookup.
+// useIndexes makes the planner use indexes in the inbox's own transactions. Their statements must not depend on the
+// planner's statistics, which are always outdated for a queue. A plan made while the table was empty, or had few
+// messages due, would read or sort a whole backlog each time. And if the planner expects one row, it joins by reading a
+// whole index. So statements look rows up by = ANY (array) or by a subquery that returns a value. They contain no
+// EXISTS, which is a join, and no joins without such a lookup.
 const useIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('enable_sort', 'off', true), set_config('enable_hashjoin', 'off', true),
 	set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true), {limit_idle}`

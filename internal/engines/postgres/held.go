@@ -6,16 +6,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// isFree returns a condition: the ordering key is not held.
+// isFree returns an SQL condition that is true if the ordering key is not held.
 func isFree(key string) string {
 	return hasNone(key, `p.dead_at IS NULL`) + ` AND ` + hasNone(key, isBlocking)
 }
 
-// hasNone returns a condition: the ordering key has no message p in the partial index with this predicate.
+// hasNone returns an SQL condition that is true if the ordering key has no message p in the partial index with this
+// predicate.
 //
-// A claim has no round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for each
-// message. So the predicate is repeated with an alternative that looks expensive and never runs. The planner drops that
-// clause from a scan of the index, which implies it, and charges a scan of the table for hashing the series.
+// A claim cannot afford a round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for
+// each message. So the predicate is repeated with an alternative that looks expensive and never runs. For an index
+// scan, the planner drops that clause, because the index's predicate implies it. For a table scan, it adds the cost of
+// hashing the series, and so prefers the index.
 func hasNone(key, predicate string) string {
 	return `(SELECT true FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + predicate + `
 		AND (` + predicate + ` OR p.seq IN (SELECT generate_series(1, 10000))) LIMIT 1) IS NULL`

@@ -18,7 +18,8 @@ func (Engine) AbortsTx(err error) bool {
 	return errors.As(err, &coded)
 }
 
-// WeakestIsolation returns the level that every transaction has: the server runs READ UNCOMMITTED as READ COMMITTED.
+// WeakestIsolation returns the lowest isolation level that a transaction can have: the server runs READ UNCOMMITTED as
+// READ COMMITTED.
 func (Engine) WeakestIsolation() sql.IsolationLevel { return sql.LevelReadCommitted }
 
 // DefaultIsolation returns the isolation level of a transaction that began without options.
@@ -31,7 +32,8 @@ func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.Isolation
 	return store.ParseIsolation(name)
 }
 
-// ClearStaging returns a statement that does what ON COMMIT would do. pg_temp keeps it away from permanent tables.
+// ClearStaging returns a statement that does what ON COMMIT would do. The prefix pg_temp keeps the statement from
+// touching a permanent table of the same name.
 func (Engine) ClearStaging(table string, drop bool) string {
 	if drop {
 		return `DROP TABLE IF EXISTS pg_temp.` + table + ` CASCADE`

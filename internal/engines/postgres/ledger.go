@@ -160,8 +160,8 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 
 const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::text) AND txid_current_if_assigned() IS NOT NULL, false)`
 
-// IsOpen reads the status that the server has sent with its last answer, if the driver has it. Only the stamp tells
-// whether it still is the same transaction.
+// IsOpen reports whether the transaction is still open. It reads the status that the server has sent with its last
+// answer, if the driver has it. Only the stamp tells whether it still is the same transaction.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough bool) (bool, error) {
 	status, err := readStatus(tx)
 	if err != nil || status == idle {
@@ -175,7 +175,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough
 	return store.Get[bool](ctx, tx, isCurrent, tx.Stamp)
 }
 
-// Unclaim marks the events that a transaction claimed as unprocessed. It recognises their rows by xmin.
+// Unclaim marks the events that a transaction claimed as unprocessed. It recognises their rows by xmin, which is the
+// transaction's id modulo 2^32.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL
 		WHERE key = ANY($1::uuid[]) AND xmin::text = ($2::text::bigint % 4294967296)::text`, keyList(claimed), stamp)
@@ -234,7 +235,8 @@ const (
 	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
 )
 
-// Record takes one statement, so that the result is consistent even while the event is being purged.
+// Record reads the ledger and the outputs in one statement, so that the result is consistent even while the event is
+// being purged.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (r store.Record, err error) {
 	statement := known
 	if outputs {

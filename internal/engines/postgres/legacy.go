@@ -33,7 +33,7 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 			AND (attempts = 0 OR attempts = 1 AND owner IS NOT NULL)`,
 	}
 	after = []string{
-		// Marks the tables as converted.
+		// Only the legacy format has version 3, so this row marks the tables as converted. See store.IsLegacyVersion.
 		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`,
 		shareAccess,
 		// Each period gets the index of processedIndex.
@@ -58,7 +58,7 @@ var shareAccess = executeEach(`SELECT format('ALTER TABLE %s OWNER TO %s', t.nam
 	UNION ALL SELECT format('GRANT %s ON {steps}, {upkeep} TO %s', a.privilege_type, a.grantee::regrole)
 	FROM pg_catalog.pg_class AS c, aclexplode(c.relacl) AS a WHERE c.oid = '{payloads}'::regclass AND a.grantee NOT IN (0, c.relowner)`)
 
-// RefuseLegacy raises an exception.
+// RefuseLegacy returns a statement that raises text as an exception if the tables have the legacy format.
 func (Engine) RefuseLegacy(t store.Tables, text string) string {
 	return t.Fill(`DO $$ BEGIN
     IF EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass('{payloads}') AND attname = 'lane') THEN
@@ -72,14 +72,14 @@ const (
 	hasPlausibleTime = `(key >= '01000000-0000-0000-0000-000000000000' AND key < '04000000-0000-0000-0000-000000000000')`
 )
 
-// LegacyEvents reads the timed part of the ledger.
+// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger}
 		WHERE key > $1::uuid AND `+isTimedKey+` AND (NOT `+hasPlausibleTime+` OR octet_length(event_id) = 26 AND event_id ~ '^[0-7][0-9]+$')
 		ORDER BY key LIMIT $2`, after.String(), limit)
 }
 
-// ChangeKeys also moves rows between partitions.
+// ChangeKeys gives events their new keys, unless these are already on record. That may move rows between partitions.
 func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error {
 	const change = ` SET key = ($2::uuid[])[array_position($1::uuid[], key)] WHERE key = ANY(ARRAY(SELECT key FROM free))`
 
@@ -91,8 +91,9 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 	})...)
 }
 
-// FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are
-// equal, so a stored event that has kept its legacy key can still be completed.
+// FenceLegacyKeys adds a constraint that refuses claims whose keys have an implausible time. It goes on the default
+// partition, or on the ledger if that has no partitions. Only a claim writes a row whose received_at and processed_at
+// are equal, so a stored event that has kept its legacy key can still be completed.
 func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 	table, err := store.Get[string](ctx, tx, `SELECT COALESCE(to_regclass($1::text), '{ledger}'::regclass)::text`,
 		tx.Tables.Default().String())
@@ -104,7 +105,7 @@ func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 		CHECK (NOT `+isTimedKey+` OR `+hasPlausibleTime+` OR processed_at <> received_at) NOT VALID`)
 }
 
-// CopyRecord only needs the privileges of a service.
+// CopyRecord copies an event's record and outputs to its new key. It needs only the privileges of a service.
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
 	return tx.Run(ctx, `WITH copied AS (
 			INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)

@@ -100,7 +100,7 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 	return err
 }
 
-// ProbeWrites needs the privilege to insert, and a server that is no standby.
+// ProbeWrites fails if the role may not insert into the ledger, or if the server is a standby.
 func (Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL::uuid WHERE false`)
 }
@@ -117,5 +117,5 @@ func (e Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	return strings.Fields(names), err
 }
 
-// Additions are columns of the existing tables.
+// Additions returns the columns that later migrations add to the ledger and the outputs.
 func (Engine) Additions() []schema.Addition { return schema.Additions("ledger", "outputs") }

@@ -14,7 +14,7 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 		columnArrays(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
 }
 
-// LockNote relies on the transaction's lock timeout.
+// LockNote creates or locks a note. The transaction's lock timeout limits the wait.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	return tx.Run(ctx,
 		`INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')

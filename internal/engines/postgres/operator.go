@@ -168,7 +168,7 @@ func (Engine) Search(
 		ids[0], ids[1], ids[2], lowest.String(), highest.String())
 }
 
-// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
 
 // Entries returns what is on record about events.
@@ -185,7 +185,8 @@ func (Engine) Entries(
 		keyList(keys), messages)
 }
 
-// Counts reads the primary key for events whose keys begin with a time, and a separate index for the other events.
+// Counts counts events by span and consumer. It reads the primary key for events whose keys begin with a time, and a
+// separate index for the other events.
 func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) ([]operator.Count, error) {
 	args := columnArrays(spans, 4, func(s operator.Span) []string {
 		return []string{
@@ -228,7 +229,8 @@ var stats = `WITH RECURSIVE queues (queue) AS (
 	)
 	SELECT COALESCE(json_agg(c)::text, '[]'), COALESCE(array_agg(c.key)::text, '{}') FROM counts AS c`
 
-// statsByConsumer has the keys in an argument of their own, without which it would lock all partitions.
+// statsByConsumer sums the result of stats by consumer. It also takes the keys as a separate argument, because
+// otherwise it would lock all partitions.
 const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint, sum(c.waiting)::bigint, sum(c.dead)::bigint,
 		GREATEST(max((extract(epoch FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
 			FILTER (WHERE c.dead = 0), 0), bool_or(c.cut)
@@ -265,7 +267,7 @@ func (Engine) Stats(
 	return store.Rows(ctx, tx, operator.ScanConsumer, statsByConsumer, counts, keys)
 }
 
-// Size asks the catalog.
+// Size reads the tables' size, the number of partitions and the end of the oldest partition from the catalog.
 func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&s.Partitions, &s.OldestEnds, &s.Bytes) },
 		`SELECT count(*) FILTER (WHERE c.relispartition),
@@ -277,8 +279,8 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 	return s, err
 }
 
-// NewestUnfinished sorts the messages of the two indexes that have no dead letters. The inner ORDER BY clauses select
-// these indexes.
+// NewestUnfinished returns a page of unfinished messages, newest first. It sorts the messages of the two indexes that
+// have no dead letters. The inner ORDER BY clauses select these indexes.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (
 			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq

@@ -9,7 +9,7 @@ import (
 
 var _ store.CommitDetector = Engine{}
 
-// EnsureStamp reads the transaction's id, which the claim of a lone event does not return.
+// EnsureStamp reads the transaction's id, which only the claim of a batch returns.
 func (Engine) EnsureStamp(ctx context.Context, tx *store.Tx) (err error) {
 	if tx.Stamp == "" {
 		tx.Stamp, err = store.Get[string](ctx, tx, `SELECT txid_current()::text`)
@@ -18,14 +18,15 @@ func (Engine) EnsureStamp(ctx context.Context, tx *store.Tx) (err error) {
 	return err
 }
 
-// MayHaveEnded reads the status that the server has sent with its last answer.
+// MayHaveEnded reports whether the server's last answer showed no open transaction.
 func (Engine) MayHaveEnded(tx *store.Tx) bool {
 	status, _ := readStatus(tx) // a closed connection tells nothing
 
 	return status == idle
 }
 
-// IsClaimedBy recognises the row by its xmin.
+// IsClaimedBy reports whether the transaction with this stamp has claimed the event. It compares the row's xmin, which
+// is the transaction's id modulo 2^32.
 func (Engine) IsClaimedBy(ctx context.Context, tx *store.Tx, stamp string, key identity.Key) (bool, error) {
 	return store.Get[bool](ctx, tx,
 		`SELECT processed_at IS NOT NULL AND COALESCE(xmin::text = (NULLIF($2::text, '')::bigint % 4294967296)::text, true)

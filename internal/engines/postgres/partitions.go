@@ -70,7 +70,8 @@ func askAboutRange(ctx context.Context, tx *store.Tx, r store.Range, question st
 	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
 }
 
-// Partitions asks the catalog, and keeps others from dropping partitions until the transaction ends.
+// Partitions lists the ledger's partitions, and keeps other sessions from dropping partitions until the transaction
+// ends.
 func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, error) {
 	if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
 		return nil, err
@@ -112,7 +113,7 @@ func (Engine) Describe(
 			}
 		}
 
-		// A converted legacy ledger has two such partitions.
+		// A converted legacy ledger has two unbounded partitions, so tableoid tells them apart.
 		within = outsideRanges(periods) + ` AND tableoid = '{partition}'::regclass`
 	}
 

@@ -17,7 +17,7 @@ const isReplicated = `current_setting('synchronous_standby_names') <> ''`
 // WAL. A row lock does that without creating a row version or blocking a handler, and logical decoding does not see it.
 func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) error {
 	n, err := tx.Exec(ctx, `SELECT true FROM {ledger} WHERE key = $1 FOR KEY SHARE`, key.String())
-	if err == nil && n == 0 { // purged meanwhile, but other events of the transaction depend on the wait
+	if err == nil && n == 0 { // the record was purged, but the transaction's other events still need the wait
 		err = tx.Run(ctx, touchAnyRecord)
 	}
 

@@ -13,8 +13,9 @@ import (
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
-// WriteHistories finds each message's arguments by the position of its key. Before version 14, substring allocates the
-// requested length for a compressed value, however short the value is.
+// WriteHistories writes history records to the end of stored messages. It finds each message's arguments by the
+// position of its key. LEAST is needed because, before PostgreSQL 14, substring allocates the requested length for a
+// compressed value, however short the value is.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
@@ -27,7 +28,7 @@ func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.H
 const (
 	never = `'9999-12-31 23:59:59+00'` // store.Never
 
-	// isBlocking holds for a dead letter p that blocks its ordering key.
+	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never
 )
 
@@ -72,7 +73,8 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 	return tx.Run(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
 }
 
-// ScanDeadLetters reads messages only if there is a text to find.
+// ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
+// find.
 func (Engine) ScanDeadLetters(
 	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 ) ([]operator.Candidate, error) {

@@ -15,17 +15,20 @@ const (
 	releaseSpare = `RELEASE SAVEPOINT ` + store.SpareName
 )
 
-// CanKeepSpare reads the status that the server has sent with its last answer.
+// CanKeepSpare reports whether the transaction is open and not aborted, and the driver can send RenewSpare's two
+// statements together.
 func (Engine) CanKeepSpare(tx *store.Tx) bool {
-	status, _ := readStatus(tx) // a closed connection fails the release
+	status, _ := readStatus(tx) // if the connection is closed, the caller's RELEASE reports that
 
 	return status == inTransaction && acceptsScripts(tx)
 }
 
-// RenewSpare releases first: savepoints of one name would nest, and each would hold a slot in the server's lock table.
+// RenewSpare returns SQL that releases the spare before it sets a new spare. Otherwise savepoints of one name would
+// nest, and each would hold a slot in the server's lock table.
 func (Engine) RenewSpare() string { return releaseSpare + `; ` + setSpare }
 
-// ReleaseSpare returns a statement, because changing a row that an outer level has locked allocates a multixact.
+// ReleaseSpare returns a RELEASE, because writes can cost more inside a savepoint: changing a row that was locked
+// outside the savepoint allocates a multixact.
 func (Engine) ReleaseSpare() string { return releaseSpare }
 
 // execClaim runs an INSERT of one row. If the transaction wants a spare, pgx sets it in the same round trip.
@@ -50,10 +53,10 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	})
 
 	switch {
-	case err != nil:
+	case err != nil: // the claim has failed, so there is no spare to keep
 	case inserted > 0:
 		tx.KeepSpare(true)
-	default: // another claim may follow, and IsClaimedBy recognises only the rows of the top level
+	default: // another claim may follow, and IsClaimedBy recognises only rows written outside savepoints
 		tx.PrecedeNextExec(releaseSpare)
 	}
 

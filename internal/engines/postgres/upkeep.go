@@ -49,7 +49,8 @@ func purgeable(before string) string {
 		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 }
 
-// ScanExpiredByKey reads the primary key, which begins with the time of the event.
+// ScanExpiredByKey tests the next events whose keys contain a time. It reads the primary key, which begins with the
+// time of the event.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
@@ -72,7 +73,7 @@ func (Engine) ScanExpiredByTime(
 		int64(before), int64(after.At), after.Key.String(), limit)
 }
 
-// Purge skips rows that other transactions have locked.
+// Purge deletes the expired events among keys. It skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
 	return tx.Exec(ctx, `WITH old AS MATERIALIZED (
 			SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]) AND `+purgeable("$2")+` FOR UPDATE SKIP LOCKED

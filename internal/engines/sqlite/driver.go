@@ -17,7 +17,7 @@ const (
 	mattn   = "github.com/mattn/go-sqlite3"
 )
 
-// DescribeDriver knows modernc.org/sqlite and mattn/go-sqlite3.
+// DescribeDriver recognises modernc.org/sqlite and mattn/go-sqlite3.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
 	if pkg := store.PackageOf(driverConn); pkg == modernc || pkg == mattn {
 		return store.Driver{Known: true}
@@ -27,7 +27,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 		"write can write outside its transaction; supported drivers are modernc.org/sqlite and mattn/go-sqlite3"}
 }
 
-// CheckDriver looks for the commit hook.
+// CheckDriver reports a weakness if the driver has no commit hook.
 func (Engine) CheckDriver(driverConn any) string {
 	if _, ok := findCommitHook(driverConn); !ok {
 		return "there is no commit hook, so a handler that ignores an interrupted write can write outside its " +
@@ -83,7 +83,7 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	}
 }
 
-// Interrupter returns nil.
+// Interrupter returns nil, because SQLite has no socket to close.
 func (Engine) Interrupter(any) io.Closer { return nil }
 
 // refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by

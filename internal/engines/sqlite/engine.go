@@ -79,10 +79,11 @@ func (Engine) OneWriter() bool { return true }
 const defaultBusyTimeout = 5000
 
 // SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer.
-// SQLite waits only if a transaction begins with a write. A transaction that has read first would fail, under load
-// every time. So the inbox's own writing transactions begin with an empty DELETE.
+// SQLite waits only if a transaction begins with a write. A transaction that has read first fails at once if there is
+// another writer, which under load is always the case. So the inbox's own writing transactions begin with an empty
+// DELETE.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
-	if l == nil {
+	if l == nil { // this is a handler's transaction
 		err := tx.OnConn(func(driverConn any) error {
 			tx.MayCommit = new(atomic.Bool)
 			refuseCommits(driverConn, tx.MayCommit)

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// fingerprint is the fingerprint of an event l.
+	// fingerprint is the SQL expression for the fingerprint of a ledger row l, or 0 if it has none.
 	fingerprint = `COALESCE((SELECT f.fingerprint FROM {fingerprints} AS f WHERE f.key = l.key), 0)`
 
 	storeOneFingerprint   = `REPLACE INTO {fingerprints} (key, fingerprint) VALUES (?1, ?2)`

@@ -6,7 +6,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// isFree returns a condition: the ordering key is not held.
+// isFree returns an SQL condition that is true if the ordering key is not held.
 func isFree(key string) string {
 	return `NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND p.dead_at IS NULL)
 		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + isBlocking + `)`

@@ -12,6 +12,8 @@ import (
 const (
 	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
 		VALUES (?1, ?2, ?3, ?4, ?5, {stamp}) ON CONFLICT (key) DO NOTHING`
+	// Without WHERE true, SQLite would parse the ON of ON CONFLICT as part of a join. Appending '' keeps drivers from
+	// converting processed_at to a time.Time.
 	claimMany = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
 		SELECT unhex({0}), {1}, {2}, {3}, {4}, COALESCE(NULLIF(?2, ''), {stamp}) FROM json_each(?1) AS r WHERE true
 		ON CONFLICT (key) DO NOTHING RETURNING key, processed_at || ''`

@@ -32,7 +32,7 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 	}
 
 	after = []string{
-		// Marks the tables as converted.
+		// Only the legacy format has version 3, so this row marks the tables as converted. See store.IsLegacyVersion.
 		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`,
 		`UPDATE {payloads} SET requeued = true WHERE ordering_key IS NOT NULL AND dead_at IS NULL AND last_error IS NOT NULL
 			AND (attempts = 0 OR attempts = 1 AND owner IS NOT NULL)`,
@@ -47,14 +47,15 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 	return before, after
 }
 
-// RefuseLegacy passes the text as an invalid JSON path, which the error quotes. SQLite has RAISE only in triggers.
+// RefuseLegacy returns a statement that fails on legacy tables. It passes the text as an invalid JSON path, which the
+// error quotes. SQLite has RAISE only in triggers.
 func (Engine) RefuseLegacy(t store.Tables, text string) string {
 	return fmt.Sprintf(`-- Fails on legacy tables, and does nothing otherwise.
 SELECT json_extract(json_quote(name), '%s')
 FROM pragma_table_info('%s', '%s') WHERE name = 'lane'`, text, t.Side("payloads").Name, t.Ledger.Schema)
 }
 
-// LegacyEvents reads the timed part of the ledger.
+// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent,
 		`SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
@@ -62,7 +63,7 @@ func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key
 		ORDER BY key LIMIT ?2`, after[:], limit)
 }
 
-// ChangeKeys changes the ledger last, because the ledger decides which keys are free.
+// ChangeKeys gives events their new keys. It changes the ledger last, because the ledger decides which keys are free.
 func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error {
 	pairs := list(changes, func(c store.KeyChange) []string { return []string{c.Old.Hex(), c.New.Hex()} })
 
@@ -77,13 +78,14 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 	return nil
 }
 
-// FenceLegacyKeys adds a trigger, since SQLite cannot add a constraint.
+// FenceLegacyKeys refuses new keys that have an implausible time. It uses a trigger, since SQLite cannot add a
+// constraint.
 func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `CREATE TRIGGER `+tx.Tables.Side("fence").String()+` BEFORE INSERT ON {:ledger}
 		WHEN new.key < x'01' OR new.key >= x'04' AND new.key < x'80' BEGIN SELECT RAISE(ABORT, 'upgrade_the_inbox_library'); END`)
 }
 
-// CopyRecord copies the outputs only together with the record.
+// CopyRecord copies an event's record and outputs to its new key, unless that key is on record.
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
 	copied, err := tx.Exec(ctx,
 		`INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)

@@ -129,7 +129,7 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 	return tx.Keys(ctx, `SELECT p.key FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}`, tokenList(tokens))
 }
 
-// Lock locks nothing: there is one writer.
+// Lock returns the keys whose tokens are still valid. It needs no lock, because SQLite has only one writer.
 func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	return e.Owned(ctx, tx, tokens)
 }

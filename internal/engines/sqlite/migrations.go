@@ -82,5 +82,6 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	return strings.Fields(names), err
 }
 
-// Additions are side tables, because SQLite cannot add a column in a statement that may be repeated.
+// Additions returns the columns that later migrations add. They are in side tables, because SQLite cannot add a column
+// in a statement that may be repeated.
 func (Engine) Additions() []schema.Addition { return schema.Additions("fingerprints", "waiting") }

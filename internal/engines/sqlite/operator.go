@@ -78,7 +78,7 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 			return false, err
 		}
 
-		known = n == 1
+		known = n == 1 // the ledger comes last, so its count decides
 	}
 
 	return known, nil
@@ -134,7 +134,7 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
 
-// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
@@ -149,7 +149,8 @@ func (Engine) Entries(
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
 }
 
-// Counts reads the ledger, which is stored in the order of its keys, and the index of events without a time.
+// Counts counts events by span and consumer. It reads the ledger, which is stored in the order of its keys, and the
+// index of events without a time.
 func (Engine) Counts(
 	ctx context.Context, tx *store.Tx, spans []operator.Span, limit int,
 ) (counts []operator.Count, err error) {
@@ -251,7 +252,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
 	AND (SELECT w.waits_since FROM {waiting} AS w WHERE w.key = l.key) IS NULL`
 
-// ScanExpiredByKey reads the ledger, which is stored in the order of its keys.
+// ScanExpiredByKey tests the next events whose keys contain a time, which are the keys below x'80'. It reads the
+// ledger, which is stored in the order of its keys.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
@@ -260,7 +262,7 @@ func (Engine) ScanExpiredByKey(
 		after[:], int64(before), limit)
 }
 
-// ScanExpiredByTime reads the index of events without a time.
+// ScanExpiredByTime finds expired events whose keys contain no time. They have their own index.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
@@ -270,7 +272,7 @@ func (Engine) ScanExpiredByTime(
 		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
 }
 
-// Purge deletes events and their outputs.
+// Purge deletes the expired events among keys, with their outputs and steps.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (n int64, err error) {
 	for _, table := range []string{`{outputs}`, `{steps}`, `{ledger}`} {
 		n, err = tx.Exec(ctx,
@@ -285,14 +287,15 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 	return n, nil
 }
 
-// PurgeSteps reads the oldest steps first.
+// PurgeSteps deletes old steps whose events are not on record, oldest first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
 		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`,
 		int64(before), limit)
 }
 
-// NewestUnfinished sorts the messages of the two indexes that have no dead letters.
+// NewestUnfinished returns a page of unfinished messages, newest first. It sorts the messages of the two indexes that
+// have no dead letters.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, seq, key FROM {payloads} WHERE seq IN (
 			SELECT seq FROM {payloads} INDEXED BY {:due} WHERE due_at IS NOT NULL AND seq < ?1

@@ -13,7 +13,8 @@ import (
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
-// WriteHistories goes through hexadecimal digits, because SQLite can only concatenate text.
+// WriteHistories writes history records to the end of stored messages. It joins them in hexadecimal, because SQLite can
+// only concatenate text.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
@@ -26,7 +27,7 @@ func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.H
 const (
 	never = `253402300799000` // store.Never
 
-	// isBlocking holds for a dead letter p that blocks its ordering key.
+	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never
 )
 
@@ -36,13 +37,13 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 		keyList(keys))
 }
 
-// LockUnleased locks nothing: there is one writer.
+// LockUnleased returns the messages without a running lease. It needs no lock, because SQLite has only one writer.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`,
 		keyList(keys))
 }
 
-// HasMessage locks nothing: there is one writer.
+// HasMessage reports whether a message is stored. It needs no lock, because SQLite has only one writer.
 func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, _ bool) (bool, error) {
 	return store.Get[bool](ctx, tx, `SELECT true FROM {payloads} WHERE key = ?1`, key[:])
 }
@@ -62,7 +63,8 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 	return tx.Run(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
 }
 
-// ScanDeadLetters reads messages only if there is a text to find.
+// ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
+// find.
 func (Engine) ScanDeadLetters(
 	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 ) ([]operator.Candidate, error) {

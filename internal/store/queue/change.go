@@ -104,6 +104,7 @@ func (c *Change) Requeue(ctx context.Context, action wire.Record) (int, error) {
 		err = c.queue.recordAction(ctx, c.Tx, requeued, action)
 	}
 
+	// Requeued messages go first, so the keys' due messages must wait again. changeMessages then picks the next.
 	if err == nil && len(c.order) > 0 {
 		err = c.queue.statements.MakeNotDue(ctx, c.Tx, c.order, c.queue.bounds.of(c.order))
 	}

@@ -104,7 +104,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 
 		owned = make(store.Keys, len(completions))
 
-		var committed store.Sightings // by a transaction whose answer was lost
+		var committed store.Sightings // finds events that were committed although the commit's answer was lost
 
 		if len(forgotten) > 0 {
 			committed, err = q.db.Ledger.Processed(ctx, tx, forgotten)
@@ -223,7 +223,7 @@ type HistoryWrite struct {
 // NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The
 // zero message stands for a message that was not read.
 func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Record) HistoryWrite {
-	const wholeMessage = 1 << 30
+	const wholeMessage = 1 << 30 // more than any message's size, so nothing is cut off
 
 	if len(stored.History)+len(records) <= wire.MaxRecords {
 		return HistoryWrite{Key: key, Keep: wholeMessage, Records: wire.AppendRecords(nil, records...)}

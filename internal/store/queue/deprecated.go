@@ -67,8 +67,8 @@ func (c AttemptCounter) Undo(ctx context.Context) error {
 	})
 }
 
-// StoreDeadLetter stores the event's message as a dead letter, and moves the count there. It returns false if the event
-// was already on record.
+// StoreDeadLetter stores the event's message as a dead letter, and moves the count of attempts from the steps to the
+// dead letter. It returns false if the event was already on record.
 func (c AttemptCounter) StoreDeadLetter(
 	ctx context.Context, msg *message.Message, attempts int, cause error,
 ) (stored bool, err error) {

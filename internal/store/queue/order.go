@@ -34,7 +34,7 @@ func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active a
 func (q *Queue) lockOrderingKeys(
 	ctx context.Context, tx *store.Tx, order []store.OrderingKey,
 ) ([]store.OrderingKey, error) {
-	const locks = 256
+	const locks = 256 // all ordering keys share this many locks
 
 	order = slices.DeleteFunc(order, func(k store.OrderingKey) bool { return k == 0 })
 	if len(order) == 0 {
@@ -46,7 +46,7 @@ func (q *Queue) lockOrderingKeys(
 
 	needed := make([]int, len(order))
 	for i, k := range order {
-		needed[i] = int((k >> 1) % locks)
+		needed[i] = int((k >> 1) % locks) // skips the lowest bit, which is always 1
 	}
 
 	slices.Sort(needed)
@@ -113,7 +113,7 @@ func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []A
 // use.
 type bounds struct {
 	mu     sync.Mutex
-	server string // where the bounds were found; "": the engine needs none
+	server string // the server on which the bounds were found; "" if the engine needs no bounds
 	seqs   map[store.OrderingKey]int64
 }
 

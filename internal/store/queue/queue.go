@@ -75,8 +75,8 @@ type Leased struct {
 	ReceivedAt  store.Time // 0 if the event is not on record
 	Data        []byte     // see wire.DecodeStored
 	Processed   bool       // only its outputs remain to be published
-	Outputs     bool
-	LastError   string // see LeaseExpired
+	Outputs     bool       // the event has stored outputs
+	LastError   string     // see LeaseExpired
 }
 
 // LeaseExpired is put before a message's last error by each Fetch that takes over an expired lease, unless the lease
@@ -107,8 +107,8 @@ type LeaseStatements interface {
 // OrderedStatements add, remove and reorder stored messages. Only this package calls them, while it holds the locks of
 // the messages' ordering keys. Every write to a leased message is fenced by its [store.Token].
 type OrderedStatements interface {
-	// Unfinished looks events up, and tests whether their message is not stored but has to be: the event is
-	// unprocessed, or has outputs that are not published.
+	// Unfinished looks events up, and sets Matches for each event whose message has to be stored again. Such an event
+	// has no stored message, and either is unprocessed, or has outputs that are not published.
 	Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error)
 	// StoreMessages stores the messages of a queue, and returns the last message's seq. data has the concatenated
 	// encodings, because drivers and servers are slow with lists of long values.
@@ -130,8 +130,8 @@ type OrderedStatements interface {
 	WriteHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error
 	// OrderingKeys returns the ordering keys of stored messages.
 	OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]store.OrderingKey, error)
-	// Requeue makes dead letters due with all their attempts. It also makes messages due that wait for their next
-	// attempt.
+	// Requeue makes dead letters due, and resets their attempts. A message that waits for its next attempt also becomes
+	// due.
 	Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error)
 	// LockUnleased locks the messages that have no running lease, and skips messages that another transaction has
 	// locked.

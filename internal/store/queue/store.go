@@ -23,7 +23,7 @@ type Arrival struct {
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and its ordering key is not held
 	Unclaimed   bool          // an attempt has left it on record as unprocessed; Lease applies as if it were new
-	Delay       time.Duration // until it is due
+	Delay       time.Duration // how long the message waits before it is due
 	Refused     error         // why it becomes a dead letter, if it is new
 	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
 	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
@@ -92,7 +92,7 @@ func (q *Queue) Store(
 			return err
 		}
 
-		var leased store.Keys // by an earlier try
+		var leased store.Keys // the messages that an earlier call has leased despite its error
 		if again {
 			leased, err = q.Renew(ctx, tx, tokens, lease.Duration)
 			if err != nil {
@@ -238,8 +238,8 @@ func (q *Queue) storeNewEvents(
 // copy the state of sequences, and TRUNCATE may reset it.
 var errNumbering = errors.New("the sequence of stored messages was reset")
 
-// makeStoredDue is makeNextDue for the ordering keys of messages that were just stored, and also detects errNumbering.
-// last is the seq of the last of these messages, or 0 if the engine needs no such check.
+// makeStoredDue calls makeNextDue for the ordering keys of messages that were just stored, and also detects
+// errNumbering. last is the seq of the last of these messages, or 0 if the engine needs no such check.
 func (q *Queue) makeStoredDue(
 	ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs,
 ) error {
