@@ -33,6 +33,13 @@ func TestWarnings(t *testing.T) {
 		problem: allOnce,
 		want:    "7 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:    "recovering hidden failures",
+		page:    "docs/warnings.md",
+		quotes:  []string{"undo and forget them first", "Events whose errors were ignored"},
+		run:     recoverHiddenFailures,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
+	}, {
 		name:    "replacing Deduplicator",
 		page:    "docs/warnings.md",
 		quotes:  []string{"It compares payloads by default, so first make producers"},
@@ -49,7 +56,7 @@ func TestWarnings(t *testing.T) {
 	}, {
 		name:    "a new id for a copy",
 		page:    "docs/warnings.md",
-		quotes:  []string{"Use `CopyWithContext`, set a new UUID, and replace any event id in the metadata."},
+		quotes:  []string{"Use `CopyWithContext`, set a new UUID, and replace any event id in the metadata"},
 		run:     publishCopiesToOwnTopic,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
@@ -66,7 +73,7 @@ func TestWarnings(t *testing.T) {
 	}, {
 		name:    "a breaker for one handler",
 		page:    "docs/warnings.md",
-		quotes:  []string{"add Watermill's CircuitBreaker to this handler only"},
+		quotes:  []string{"add Watermill's CircuitBreaker to this handler only", "after `inbox.RecordErrors`"},
 		run:     chargeBesideOpenBreaker,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
@@ -101,6 +108,38 @@ func ignoreOneOrdersError(_ *testing.T, s *shop) string {
 		return err
 	})
 	s.day()
+
+	return s.summary()
+}
+
+func recoverHiddenFailures(t *testing.T, s *shop) string {
+	t.Helper()
+
+	ignore := middleware.NewIgnoreErrors([]error{errFirstAttempt}).Middleware
+	failed := []*message.Message{newOrder(0), newOrder(1)}
+
+	s.expected = []string{"ignore-errors-inside"}
+	s.open()
+	s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, s.ib.Middleware, ignore, s.timeout}
+
+	stop := s.start(func(*message.Message) error { return errFirstAttempt })
+	s.deliver(failed...)
+	stop()
+	require.OK(t, s.repo.Close())
+
+	s.source = running.NewBroker()
+	s.router = running.NewRouter(t)
+	s.open()
+	s.start(s.charge)
+
+	for _, order := range failed {
+		if s.follows {
+			_, err := s.ib.Forget(t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: order.UUID})
+			require.OK(t, err)
+		}
+
+		s.deliver(order)
+	}
 
 	return s.summary()
 }
@@ -211,7 +250,7 @@ func chargeBesideOpenBreaker(t *testing.T, s *shop) string {
 	require.OK(t, err)
 
 	if s.follows {
-		mailer.AddMiddleware(breaker.Middleware)
+		mailer.AddMiddleware(inbox.RecordErrors, breaker.Middleware)
 	} else {
 		s.middlewares = slices.Insert(s.middlewares, 2, breaker.Middleware)
 	}
