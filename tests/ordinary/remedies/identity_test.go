@@ -52,6 +52,27 @@ func TestIdentity(t *testing.T) {
 		run:     splitBilling,
 		problem: "9 effects, 0 repeated, 0 poisoned",
 		want:    "10 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "CloudEvents beside an id function",
+		page:    "docs/identity.md",
+		quotes:  []string{"For CloudEvents, also pass `WithKnownProducers`."},
+		run:     republishCloudEvent,
+		problem: "9 effects, 1 repeated, 0 poisoned",
+		want:    "9 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "recovering messages without an id",
+		page:    "docs/identity.md",
+		quotes:  []string{"Correct `WithEventID`, then republish poisoned messages."},
+		run:     recoverRefused(inbox.WithEventID(eventid.Header("missing")), "no-event-id"),
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    "8 effects, 0 repeated, 8 poisoned",
+	}, {
+		name:    "recovering a refused backlog",
+		page:    "docs/retention.md",
+		quotes:  []string{"To recover a poisoned backlog, remove the option and republish it."},
+		run:     recoverRefused(inbox.WithRefuseOlderThan(time.Hour)),
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    "8 effects, 0 repeated, 8 poisoned",
 	}})
 }
 
@@ -174,4 +195,55 @@ func splitBilling(t *testing.T, s *shop) string {
 	}
 
 	return next.summary()
+}
+
+func republishCloudEvent(_ *testing.T, s *shop) string {
+	opts := []inbox.Option{inbox.WithEventID(func(msg *message.Message) string { return msg.UUID })}
+	if s.follows {
+		opts = append(opts, inbox.WithKnownProducers())
+	}
+
+	s.open(opts...)
+	s.start(s.charge)
+	s.day()
+
+	for range 2 {
+		msg := newOrder(orders)
+		msg.Metadata = message.Metadata{"ce_id": "7", "ce_source": "/shop", "ce_specversion": "1.0"}
+		s.deliver(msg)
+	}
+
+	return s.summary()
+}
+
+// recoverRefused lets an option poison a backlog, and republishes the poisoned copies to the next version.
+func recoverRefused(refusal inbox.Option, warnings ...string) func(*testing.T, *shop) string {
+	return func(t *testing.T, s *shop) string {
+		t.Helper()
+
+		placedAt := time.Now().Add(-48 * time.Hour)
+		timed := inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return placedAt, true })
+
+		s.expected = warnings
+		s.open(timed, refusal)
+		stop := s.start(s.charge)
+
+		for i := range orders {
+			s.deliver(newOrder(i))
+		}
+
+		stop()
+
+		next := newShop(t, s.db, s.follows)
+		if s.follows {
+			next.open(timed)
+		} else {
+			next.open(timed, refusal)
+		}
+
+		next.start(next.charge)
+		next.deliver(s.broker.messages("poison")...)
+
+		return s.summary()
+	}
 }

@@ -46,6 +46,7 @@ func TestRequestReply(t *testing.T) {
 		quotes: []string{
 			"use `Subscriber` without `ib.Middleware`, and send the request before `inbox.InTx`",
 			"copy it to the metadata `event_id` in the command bus's `OnSend`",
+			"Only `cqrsinbox.Replies` answers a resent command",
 			"derive its `event_id` from the event",
 		},
 		run:  reserveFromHandler,
