@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	running.SetParallel(8) // the tests mostly wait for their handlers
-	leaks.Verify(m)
+	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
 // defaultPrefetch is the presets' default.

@@ -36,7 +36,7 @@ func TestDeadLettersWiring(t *testing.T) {
 	}, {
 		name:    "giving each handler its own poison topic",
 		page:    "docs/dead-letters.md",
-		quotes:  []string{"give each its own poison topic and poison handler"},
+		quotes:  []string{"Give each handler its own poison topic."},
 		run:     reactToTwoHandlersFailures,
 		problem: "8 effects, 0 repeated, 0 poisoned",
 		want:    "16 effects, 0 repeated, 0 poisoned",

@@ -19,7 +19,7 @@ func TestIDsAndKeys(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "replacing the id in a delayed copy's metadata",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"If the event's id is in the metadata or the payload, change it there too."},
+		quotes:  []string{"Also change an id in the metadata or payload."},
 		run:     delayEventsWithIDsInMetadata,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
