@@ -17,8 +17,8 @@ const (
 )
 
 // WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause, resume and
-// mark consumers, if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console
-// is read-only. fn must be safe for concurrent use.
+// mark consumers (see [inbox.Inbox.MarkConsumer]), if fn returns true for it. It does not allow editing, cancelling or
+// erasing. By default the console is read-only. fn must be safe for concurrent use.
 func WithAuthorize(fn func(r *http.Request) bool) Option { return grant(mayChange, fn) }
 
 // WithAuthorizeEdit lets a request edit a dead letter's payload and requeue it, if fn returns true and the request may

@@ -196,7 +196,7 @@ func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 		defer cancel()
 
-		health, err := ib.Health(ctx, 0)
+		health, err := ib.Health(ctx, 0) // 0 selects the default tolerances for alarms
 		// Health also reads failing events, which the role may not be allowed to see.
 		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)

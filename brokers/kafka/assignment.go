@@ -34,7 +34,7 @@ type assignment struct {
 	endSession context.CancelFunc
 	background *sync.WaitGroup // goroutines that may block until the client is closed
 
-	stamp, previousStamp topicStamp   // written by Setup
+	stamp, previousStamp topicStamp   // tell a recreated topic from its predecessor; written by Setup
 	offsets              groupOffsets // written by Setup
 
 	marked    chan struct{} // signals that an offset is marked for the next commit
@@ -207,7 +207,8 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 }
 
 // release waits for the partition's running handlers. They keep their contexts for a third of handlerTimeout, because
-// the group gives the partition to no other member meanwhile, unless it has already removed this member.
+// the group gives the partition to no other member meanwhile. If the group has already removed this member, the
+// contexts end at once.
 func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.Source, partition int32) {
 	why := errRevoked
 	grace := a.handlerTimeout() / 3

@@ -11,8 +11,8 @@ import (
 const maxEarlyAcks = 4096
 
 // position is a lower bound of a consumer's ack floor, from which a deleted consumer is recreated. It follows the
-// server's reports. Between two reports, it advances over this process's acks as long as they follow a report without
-// pending acks, and leave no gap in the consumer's delivery sequence.
+// server's reports. Once a report has shown no pending acks, this process's own acks also advance it, up to the first
+// delivery that this process has not acked.
 type position struct {
 	floor    uint64 // all of the consumer's messages up to this stream sequence are acked; 0 if none is known
 	reported uint64 // the floor in the last report

@@ -13,8 +13,8 @@ func IsPlaceholder(id string) bool { return identity.IsPlaceholder(id) }
 // FoldName returns a name in lower case and without separators.
 func FoldName(name string) string { return producer.FoldName(name) }
 
-// Spellings returns the distinct ids under which an operator's id may be on record: the id itself first, and a UUID
-// also in lower and in upper case.
+// Spellings returns the distinct forms in which an event id that an operator has entered may be on record: the id
+// itself first, and a UUID also in lower and in upper case.
 func Spellings(id string) []string {
 	all := producer.Spellings(id)
 	others := slices.DeleteFunc(all[1:], func(s string) bool { return s == id })

@@ -8,8 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/readiness"
 )
 
-// SubscribeWithReadiness calls subscribe, and lets heartbeats report the answers of ready for the consumers that
-// receive the subscription's messages. The messages' contexts must have the values of the context that subscribe gets.
+// SubscribeWithReadiness calls subscribe. The function ready returns nil while the subscription can receive messages,
+// and heartbeats report its result for the subscription's consumers. The messages' contexts must have the values of the
+// context that subscribe gets.
 func SubscribeWithReadiness(
 	ctx context.Context, topic string, ready func(context.Context) error,
 	subscribe func(ctx context.Context, topic string) (<-chan *message.Message, error),

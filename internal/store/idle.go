@@ -23,7 +23,7 @@ import (
 // IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for
 // the transaction's end after a driver.ErrBadConn.
 type IdleConn struct {
-	Tx *Tx // the handler's transaction, for its description only
+	Tx *Tx // the handler's transaction; it tells the kind of server, and must not be used for statements
 
 	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
 	// runs Tx, or -1 if that id is unknown.

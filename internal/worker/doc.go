@@ -35,7 +35,7 @@
 //	lanes.go         with shard keys, one goroutine per shard stores, renews or completes; lanes.mu
 //	crashes.go       runs a message alone if it may have crashed the process; atomics
 //	breaker.go       recognises an open circuit breaker; atomics
-//	ids.go           two events with one id, and dead letters whose id is found later
+//	ids.go           two events with one id; identifies a requeued dead letter that arrived without an id
 //	poison.go        copies of dead letters for a poison topic; one goroutine
 //	unstorable.go    messages that the database cannot store; unstorable.mu
 //	stray.go         refuses the ack of a stored message that has lost its context; a sync.Map for the process

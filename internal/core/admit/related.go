@@ -14,7 +14,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// admitRelated admits a message whose context leads to other attempts.
+// admitRelated admits a message whose context already carries an attempt, because an inbox's subscriber has dispatched
+// the message or it comes from a handler. If both results are nil, the handler must not run, and the subscriber stores
+// or nacks the message.
 func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_ *process.Call, err error) {
 	c.Nested = isNested(position)
 
@@ -66,8 +68,9 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 			store.ErrInFlight, setup.Event)
 	}
 
+	// around is origin, unless the message has since passed through an in-memory Pub/Sub; then it is nil.
 	around, isInside := position.Dispatched()
-	// This also applies to a part split from the dispatched message, and to that message in another inbox.
+	// A part split from the dispatched message is also inside its attempt, and so is that message in another inbox.
 	if isInside {
 		around.Source.NoteTransactional()
 		setup.Watchdog = around.Watchdog
@@ -189,5 +192,6 @@ func (a *Admission) IsAdmitted(msg *message.Message) bool {
 func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
 	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
 
+	// The context is outside the handler's call and not from inbox.WithoutTx, and the attempt has no open transaction.
 	return p != nil && p.Call == nil && !p.Detached && p.Attempt.State().Wrapped && p.Attempt.Member() == nil
 }

@@ -22,8 +22,8 @@ const (
 	// While a destination is blocked, a pass pauses after each page for restPerWork times as long as the page took.
 	// That limits the load: during an outage of the broker, each pass reads all outputs that wait.
 	restPerWork = 9
-	// overtakingTime is how long a pass suspends its [blocks]. A broker that recovers meanwhile gets later messages
-	// first.
+	// overtakingTime is how long a pass lets later outputs overtake failed ones, so that a message that always fails
+	// cannot hold them up for ever; see [blocks]. A broker that recovers meanwhile gets later messages first.
 	overtakingTime = 2 * time.Second
 )
 
@@ -149,7 +149,7 @@ func readDue(ctx context.Context, shard *store.DB, after store.Position) ([]stor
 // resend publishes the outputs of one event. It returns only the database's errors.
 func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) error {
 	consumer := w.Event.Consumer
-	if w.IsStored || p.skipped[consumer] {
+	if w.IsStored || p.skipped[consumer] { // the subscriber of a stored message publishes its outputs
 		return nil
 	}
 
@@ -182,7 +182,7 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard}
-	failed := p.blocks.blockedFor(w.LastError)
+	failed := p.blocks.blockedFor(w.LastError) // the destinations to skip; publishKept adds those that fail
 	mayBlock := time.Now().After(p.blocksFrom)
 
 	progress, left, _ := p.takeTurn(ctx, d)

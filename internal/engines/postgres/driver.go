@@ -84,11 +84,12 @@ func (e Engine) CheckDriver(driverConn any) string {
 	}
 }
 
-// LacksCode returns false: the method SQLState is public API of both drivers.
+// LacksCode reports whether a server error's code is unreadable. It never is: the method SQLState is public API of both
+// drivers.
 func (Engine) LacksCode(error) bool { return false }
 
-// Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the
-// statement.
+// Interrupter returns what to close to end a running statement: the connection of lib/pq, or the socket of pgx. When
+// its socket is closed, pgx asks the server to cancel the statement.
 func (Engine) Interrupter(driverConn any) io.Closer {
 	v := reflect.ValueOf(driverConn)
 	if store.PackageOf(driverConn) != libPQ {
@@ -217,8 +218,8 @@ func (Engine) Ping(ctx context.Context, conn store.IdleConn) error {
 	return err
 }
 
-// LiftIdleLimit sets the longest limit, because the claim would replace 0 by the inbox's limit. TCP keepalives then
-// find a vanished host in about a minute, unless a proxy answers them.
+// LiftIdleLimit sets the longest limit rather than 0 (no limit), because the claim's statement takes 0 as unset and
+// applies the inbox's limit. TCP keepalives then find a vanished host in about a minute, unless a proxy answers them.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
 		set_config('tcp_keepalives_idle', '30', true), set_config('tcp_keepalives_interval', '10', true),
@@ -241,7 +242,7 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 var batchAPIs sync.Map
 
 // hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does
-// not, the savepoint costs a round trip of its own.
+// not, the spare savepoint costs a round trip of its own.
 func hasBatchAPI(driverConn any) bool {
 	t := reflect.TypeOf(driverConn)
 
@@ -283,7 +284,8 @@ func checkBatchAPI(driverConn reflect.Type) bool {
 
 type commandTag interface{ RowsAffected() int64 }
 
-// sendWithSpare calls the public API of pgx v5 by reflection, so that this package depends on no driver:
+// sendWithSpare runs a statement and, in the same round trip, sets a savepoint for later use (see [store.SpareKeeper]).
+// It calls the public API of pgx v5 by reflection, so that this package depends on no driver:
 //
 //	batch := new(pgx.Batch)
 //	batch.Queue(statement, args...)
