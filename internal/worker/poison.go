@@ -65,6 +65,17 @@ func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, caus
 // maxQueuedCopies limits the poison copies that wait in memory for a slow publisher.
 const maxQueuedCopies = 256
 
+// maxQueueTime is half the time after which Inbox.Run of any process publishes a saved copy. The sender leaves an
+// older copy to Run, so that only one of them publishes it.
+const maxQueueTime = 15 * time.Second
+
+// queuedCopy is a saved poison copy that waits for the sender.
+type queuedCopy struct {
+	*queue.PoisonCopy
+
+	savedAt time.Time
+}
+
 // startPoisonSender starts the goroutine that publishes poison copies. stop waits for the queued copies, but not for a
 // publisher that hangs.
 func (s *subscription) startPoisonSender() (stop func()) {
@@ -98,7 +109,7 @@ func (s *subscription) queuePoisonCopy(c *queue.PoisonCopy) {
 	}
 
 	select {
-	case s.poisonCopies <- c:
+	case s.poisonCopies <- queuedCopy{PoisonCopy: c, savedAt: time.Now()}:
 	default: // the channel is full; Inbox.Run publishes the saved copy later
 	}
 }
@@ -118,8 +129,8 @@ func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
 	}
 }
 
-func (s *subscription) publishPoisonCopy(c *queue.PoisonCopy) {
-	if time.Since(c.Event.Time) > s.host.DB.Timing.Resend/2 { // another process may be about to publish it
+func (s *subscription) publishPoisonCopy(c queuedCopy) {
+	if time.Since(c.savedAt) > maxQueueTime {
 		return
 	}
 

@@ -206,8 +206,6 @@ func TestABurstOfDeadLetters(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "reaches a slow broker in order", func(t *testing.T, db *testdb.DB) {
-		db.SetDuration(t, "Resend", time.Hour)
-
 		s := newShop(t, db)
 		s.start(t, func(msg *message.Message) error { return inbox.Reject(msg.Context(), errDeclined) },
 			oneKey, inbox.WithStoreOnFailure())
