@@ -141,8 +141,10 @@ func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 		require.OK(t, pub.Publish("orders", message.NewMessage("e1", []byte("{}"))))
 		require.Equal(t, "the first attempt has the transaction", require.Await(t, "the handler", found), true)
 
+		require.Eventually(t, "both warnings", func() bool { return len(log.Captured()[watermill.ErrorLogLevel]) == 2 })
+
 		warnings := log.Captured()[watermill.ErrorLogLevel]
-		require.Equal(t, "warnings", len(warnings), 1)
 		require.ErrorNames(t, warnings[0].Err, "sql.StdSQLTx")
+		require.Equal(t, "the second warning", warnings[1].Fields["warning"], "outer-transaction")
 	})
 }

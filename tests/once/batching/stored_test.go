@@ -178,7 +178,7 @@ func waiting(label string) (n int) {
 	_ = pprof.Lookup("goroutine").WriteTo(&profile, 1)
 
 	for stack := range strings.SplitSeq(profile.String(), "\n\n") {
-		if m := profiled.FindStringSubmatch(strings.TrimSpace(stack)); m != nil && strings.Contains(stack, label) && strings.Contains(stack, ").join") {
+		if m := profiled.FindStringSubmatch(strings.TrimSpace(stack)); m != nil && strings.Contains(stack, label) && strings.Contains(stack, ").enqueueAndWait") {
 			count, _ := strconv.Atoi(m[1])
 			n += count
 		}

@@ -67,7 +67,7 @@ func TestSlowHandler(t *testing.T) {
 				return cmp.Or(s.writeWith(ctx, tx, "before"), callSlowService(), s.write(ctx, "after"))
 			}))
 			s.RequireOnce(t, "before", "after")
-			s.requireWarnings(t, "store-then-process", 1)
+			s.requireWarnings(t, "slow handler", 1)
 		})
 	}
 
