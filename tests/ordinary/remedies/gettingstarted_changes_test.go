@@ -375,7 +375,7 @@ func guideOptionalMessage(_ *testing.T, s *shop) string {
 		}
 
 		if s.follows {
-			publish(inbox.WithoutTx(msg.Context()))
+			inbox.AfterCommit(msg.Context(), publish)
 		} else {
 			publish(msg.Context())
 		}

@@ -54,7 +54,7 @@ func TestOutputs(t *testing.T) {
 	}, {
 		name:    "an optional message",
 		page:    "docs/outputs.md",
-		quotes:  []string{"If a message may be lost or repeated, publish it with `inbox.WithoutTx`."},
+		quotes:  []string{"If a message may be lost, publish it in `inbox.AfterCommit`"},
 		run:     publishOptionalOutput,
 		problem: "8 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
@@ -191,11 +191,16 @@ func publishOptionalOutput(_ *testing.T, s *shop) string {
 	s.open()
 	s.start(func(msg *message.Message) error {
 		view := newOutputOf(msg)
-		if s.follows {
-			view.SetContext(inbox.WithoutTx(msg.Context()))
+		publish := func(ctx context.Context) {
+			view.SetContext(ctx)
+			_ = s.events.Publish("invoices", view)
 		}
 
-		_ = s.events.Publish("invoices", view)
+		if s.follows {
+			inbox.AfterCommit(msg.Context(), publish)
+		} else {
+			publish(msg.Context())
+		}
 
 		return s.charge(msg)
 	})
