@@ -42,7 +42,7 @@ func TestABacklogDoesNotUseUpTheTxTimeout(t *testing.T) {
 		{engine: testdb.SQLite, connections: 1, events: backlogRounds},
 	} {
 		c := comparison{
-			name:    fmt.Sprintf("a pool of %d", b.connections),
+			name:    fmt.Sprintf("a pool of %d on %s", b.connections, b.engine.Name),
 			engines: []testdb.Engine{b.engine},
 			options: []inbox.Option{inbox.WithTxTimeout(txTimeout)},
 			run:     b.run,

@@ -80,7 +80,7 @@ func TestSlowHandler(t *testing.T) {
 			return cmp.Or(s.writeWith(ctx, tx, "before"), callSlowService(),
 				errorOf(s.joined.ExecContext(ctx, "SELECT pg_sleep($1)", (idleLimit/2).Seconds())))
 		}))
-		s.requireWarnings(t, "store-then-process", 1)
+		s.requireWarnings(t, "slow handler", 1)
 	})
 
 	testdb.ForEach(t, postgres, "may wait between two rows", func(t *testing.T, db *testdb.DB) {
