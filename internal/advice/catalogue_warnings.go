@@ -54,7 +54,7 @@ var (
 		"give each a new UUID, and remove the event id from copied metadata")
 	FormerNameInUse = warning("former-name-in-use",
 		"Inbox has a handler whose name is another handler's former identity, so each event goes to only one of them",
-		"give both handlers new names, and return the old name for both from WithFormerIdentity")
+		"rename the handler that has the old name, and return the old name for both from WithFormerIdentity")
 	ChangedIdentity = warning("changed-identity",
 		"Inbox ignores the event id or source that a middleware sets, because its subscriber identifies messages first",
 		"compute them from the message in WithEventID and WithSource")
