@@ -1,0 +1,100 @@
+package natspreset_test
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// addDocumentedConsumer adds the settings of docs/brokers.md to config, and creates the consumer.
+func (s *scene) addDocumentedConsumer(config natsgo.ConsumerConfig) {
+	s.t.Helper()
+
+	config.Durable = s.presetConsumer()
+	config.FilterSubject = s.topic
+	config.AckPolicy = natsgo.AckExplicitPolicy
+	config.DeliverGroup = "workers"
+	config.DeliverSubject = natsgo.NewInbox()
+
+	_, err := s.js.AddConsumer(s.stream, &config)
+	require.OK(s.t, err)
+}
+
+func TestAHandMadeConsumerReadsOneOfTwoSubjects(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	other := s.stream + ".cancelled"
+	s.addStream(natsgo.StreamConfig{Subjects: []string{s.topic, other}})
+	s.addDocumentedConsumer(natsgo.ConsumerConfig{Description: "by hand"})
+
+	s.publish("first")
+	_, err := s.js.Publish(other, nil, natsgo.MsgId("other"))
+	require.OK(t, err)
+	s.publish("second")
+
+	v := s.start()
+	v.handle("first", "second")
+	v.requireNoErrors()
+	require.Equal(t, "consumers", s.state().Consumers, 1)
+	require.Equal(t, "the description", s.consumer(s.presetConsumer()).Config.Description, "by hand")
+}
+
+func TestASwitchFromAnIdleDeliverNewConsumerSkipsTheHistory(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	s.publish("history-1", "history-2")
+
+	old, err := s.js.SubscribeSync(s.topic, natsgo.DeliverNew())
+	require.OK(t, err)
+
+	info, err := old.ConsumerInfo()
+	require.OK(t, err)
+	require.Equal(t, "unprocessed messages", info.NumPending, 0)
+	require.Equal(t, "unacked messages", info.NumAckPending, 0)
+	require.OK(t, old.Unsubscribe())
+
+	s.addDocumentedConsumer(natsgo.ConsumerConfig{
+		DeliverPolicy: natsgo.DeliverByStartSequencePolicy,
+		OptStartSeq:   info.Delivered.Stream + 1,
+	})
+
+	v := s.start()
+	s.publish("new")
+	v.handle("new")
+	v.requireNoErrors()
+}
+
+func TestAMessageThatAnUnsafeConsumerHasLostCanBeRepublished(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	pub := s.publisher(s.url)
+	v := s.start()
+
+	send := func() string {
+		require.OK(t, pub.Publish(s.topic, message.NewMessage("order", []byte("payload"))))
+		s.publish(watermill.NewUUID()) // comes first if the stream drops the order as a duplicate
+
+		msg := require.Await(t, "the order", v.messages)
+		msg.Ack()
+		require.Equal(t, "the next message", msg.UUID, "order")
+		require.Await(t, "the message after the order", v.messages).Ack()
+
+		return string(msg.Payload)
+	}
+
+	s.editConsumer(func(c *natsgo.ConsumerConfig) { c.HeadersOnly = true })
+	v.awaitLog(watermill.ErrorLogLevel, "nats-unsafe-consumer")
+	require.Equal(t, "the payload before the edit", send(), "")
+
+	s.editConsumer(func(c *natsgo.ConsumerConfig) { c.HeadersOnly = false })
+	require.Equal(t, "the republished payload", send(), "payload")
+}

@@ -1,0 +1,196 @@
+package remedies_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestRecoveryAfterWarnings(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "former-name-in-use",
+		page:    "docs/warnings.md",
+		quotes:  []string{"Keep the other handler's name, or its events repeat."},
+		run:     renameTheHandlerWithTheOldName,
+		problem: "4 effects, 1 repeated, 0 poisoned",
+		want:    "4 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "timeout-outside",
+		page:    "docs/warnings.md",
+		quotes:  []string{"add Timeout after ib.Middleware", "Then republish the poisoned events."},
+		run:     republishAfterMovingTimeout,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "shared-output-ids",
+		page:    "docs/warnings.md",
+		quotes:  []string{"Republish the skipped messages with new ids."},
+		run:     republishSkippedOutput,
+		problem: "1 effects, 0 repeated, 0 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "write-in-once",
+		page:    "docs/warnings.md",
+		quotes:  []string{"write after Once has returned", "Restore missing writes by hand."},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite has no Once in a transaction
+		run:     restoreWriteLostInOnce,
+		problem: "1 effects, 0 repeated, 0 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
+	}})
+}
+
+func (s *shop) awaitWarning(name string) {
+	s.t.Helper()
+	require.Eventually(s.t, "the log has "+name, func() bool { return slices.Contains(s.warnings(), name) })
+}
+
+// startPartsOfBilling runs a handler for each name. The first handler writes invoices, and the second parcels.
+func (s *shop) startPartsOfBilling(names ...string) (sources []running.Broker, stop func()) {
+	s.open(inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+		ev.Consumer = "billing"
+
+		return ev, true
+	}))
+
+	for i, effect := range []string{"invoice", "parcel"} {
+		sources = append(sources, running.NewBroker())
+		s.router.AddConsumerHandler(names[i], "orders", sources[i], func(msg *message.Message) error {
+			return s.write(msg.Context(), effect+string(msg.Payload))
+		})
+	}
+
+	return sources, s.run()
+}
+
+func renameTheHandlerWithTheOldName(t *testing.T, s *shop) string {
+	invoiced := newOrder(0)
+	shipped := newOrder(1)
+
+	old := newShop(t, s.db, false)
+	sources, stop := old.startPartsOfBilling("billing", "shipping")
+	sources[0].Deliver(t, invoiced.Copy())
+	sources[1].Deliver(t, invoiced.Copy(), shipped.Copy())
+	sources[0].Deliver(t, shipped.Copy())
+	old.awaitWarning("former-name-in-use")
+	stop()
+	require.Equal(t, "effects before the fix", s.db.Effects(t), map[string]int{"invoice0": 1, "parcel1": 1})
+
+	other := "dispatch"
+	if s.follows {
+		other = "shipping"
+	}
+
+	later := newOrder(2)
+	sources, _ = s.startPartsOfBilling("invoicing", other)
+	sources[0].Deliver(t, invoiced.Copy(), later.Copy())
+	sources[1].Deliver(t, shipped.Copy(), later.Copy())
+
+	return s.summary()
+}
+
+func republishAfterMovingTimeout(t *testing.T, s *shop) string {
+	old := newShop(t, s.db, false)
+	old.open()
+	old.middlewares = []message.HandlerMiddleware{old.poisonQueue, middleware.Timeout(time.Second), old.ib.Middleware}
+	stop := old.start(old.charge)
+
+	plugIn := old.outage.unplug()
+	old.deliver(newOrder(0))
+	plugIn()
+	old.awaitWarning("timeout-outside")
+	stop()
+	require.Equal(t, "the result before the fix", old.summary(), "0 effects, 0 repeated, 1 poisoned")
+
+	s.open()
+	s.start(s.charge)
+
+	if s.follows {
+		s.deliver(old.broker.messages("poison")...)
+	}
+
+	return s.summary()
+}
+
+func republishSkippedOutput(t *testing.T, s *shop) string {
+	split := func(msg *message.Message) ([]*message.Message, error) {
+		return []*message.Message{
+			message.NewMessage(msg.UUID, []byte("0")),
+			message.NewMessage(msg.UUID, []byte("1")),
+		}, nil
+	}
+
+	producer := newShop(t, s.db, false)
+	producer.open()
+	producer.router.AddHandler("checkout", "carts", producer.source, "orders", producer.broker, split)
+	stop := producer.run()
+	producer.deliver(newOrder(0))
+	producer.awaitWarning("shared-output-ids")
+	stop()
+
+	outputs := producer.broker.messages("orders")
+	require.Equal(t, "outputs", len(outputs), 2)
+
+	s.expected = []string{"id-collision"}
+	s.open()
+	s.start(s.charge)
+	s.deliver(outputs[0])
+	s.deliver(outputs[1])
+
+	skipped := outputs[1].Copy()
+	if s.follows {
+		skipped.UUID = watermill.NewUUID()
+	}
+
+	s.deliver(skipped)
+
+	return s.summary()
+}
+
+func restoreWriteLostInOnce(t *testing.T, s *shop) string {
+	lost := newOrder(0)
+
+	old := newShop(t, s.db, false)
+	old.open()
+	stop := old.start(func(msg *message.Message) error {
+		_, err := inbox.Once(msg.Context(), "pay", func(ctx context.Context) ([]byte, error) {
+			return msg.Payload, old.write(ctx, string(msg.Payload))
+		})
+
+		return err
+	})
+	old.deliver(lost)
+	old.awaitWarning("write-in-once")
+	stop()
+
+	s.open()
+	s.start(func(msg *message.Message) error {
+		receipt, err := inbox.Once(msg.Context(), "pay", func(context.Context) ([]byte, error) {
+			return msg.Payload, nil
+		})
+		if err != nil {
+			return err
+		}
+
+		return s.write(msg.Context(), string(receipt))
+	})
+
+	if s.follows {
+		require.OK(t, s.db.WriteEffect(t.Context(), s.db.DB, string(lost.Payload)))
+	}
+
+	s.deliver(lost, newOrder(1)) // a redelivery neither restores nor repeats the write
+
+	return s.summary()
+}
