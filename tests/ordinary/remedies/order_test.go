@@ -106,6 +106,7 @@ func TestOrder(t *testing.T) {
 				}
 
 				next.UUID = watermill.NewUUID()
+				next.Metadata.Set("event_id", next.UUID)
 
 				return s.events.Publish("copies", next)
 			})

@@ -49,7 +49,7 @@ func TestWarnings(t *testing.T) {
 	}, {
 		name:    "an id function for one producer",
 		page:    "docs/warnings.md",
-		quotes:  []string{"its first function must return the ids in use, such as `msg.UUID`"},
+		quotes:  []string{"its first functions must return the ids in use"},
 		run:     addProducerWithoutUUIDs,
 		problem: "1 effects, 0 repeated, 1 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
