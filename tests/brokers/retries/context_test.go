@@ -80,7 +80,8 @@ func TestKafkasDataIsInEveryAttempt(t *testing.T) {
 			for _, id := range []string{"first", "failing"} {
 				msg := message.NewMessage(id, nil)
 				msg.Metadata.Set(kafka.MetadataRecordKey, "customer \xff")
-				require.OK(t, pub.Publish(topic, msg))
+				// A busy broker may take longer to create the topic than the publisher waits.
+				require.Eventually(t, "Kafka has the message", func() bool { return pub.Publish(topic, msg) == nil })
 			}
 
 			require.OK(t, pub.Close())
