@@ -79,10 +79,9 @@ const (
 // unfinished work. It costs as much as [Inbox.Stats] and [Inbox.Processes].
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, the alarm is raised at once
-// when no process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt while stored
-// events are being handled, and otherwise after a minute. The retries of a consumer's only stored event count only
-// towards [HealthBehind]. An alarm lasts until its cause is gone; for a consumer that you have removed, call
-// [Inbox.MarkConsumer].
+// when no process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored
+// event, and otherwise after a minute. The retries of a consumer's only stored event count only towards [HealthBehind].
+// An alarm lasts until its cause is gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
 // modules, or if it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or
@@ -302,9 +301,11 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 			c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
 		}
 
+		isStored := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.LongestStored }
+
 		// Storing is meant for slow handlers, whereas any other attempt keeps the broker waiting.
 		normalAttempt := time.Minute
-		if c.Subscribed && (stored.Leased > 0 || stored.AtLeast) {
+		if slices.ContainsFunc(a.Ready, isStored) {
 			normalAttempt = normalWait
 		}
 

@@ -64,17 +64,17 @@ func TestOnlyAttemptsAtStoredEventsMayBeSlow(t *testing.T) {
 
 	for name, test := range map[string]struct {
 		attempt time.Duration
-		leased  int64
+		stored  bool
 		want    HealthState
 	}{
-		"stored and slow": {slow, 1, HealthOK},
-		"stored and hung": {time.Hour, 1, HealthStalled},
-		"none is stored":  {slow, 0, HealthStalled},
+		"stored and slow": {slow, true, HealthOK},
+		"stored and hung": {time.Hour, true, HealthStalled},
+		"none is stored":  {slow, false, HealthStalled},
 	} {
 		running := ProcessConsumer{Consumer: "billing", Subscribed: true, LongestAttempt: test.attempt}
 		h := Health{Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{running}}}}
 		evidence := heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}}
-		h.Stats.Consumers = []ConsumerStats{{Consumer: "billing", Leased: test.leased}}
+		evidence.Ready[0].State.LongestStored = test.stored
 
 		got := h.judge("billing", evidence, time.Now(), 0)
 		if got.State != test.want {

@@ -94,6 +94,7 @@ type ConsumerState struct {
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
 	LongestEventID string        `json:"longest_event_id,omitempty"`
+	LongestStored  bool          `json:"longest_stored,omitempty"` // see Consumer.Begin
 
 	StuckFor     time.Duration `json:"stuck_for,omitempty"`
 	StuckEventID string        `json:"stuck_event_id,omitempty"`

@@ -28,7 +28,7 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 
 		for i, step := range strings.Fields(steps) {
 			if step != "refused" {
-				c.Begin(step).End()
+				c.Begin(step, false).End()
 			}
 
 			switch step {

@@ -122,10 +122,12 @@ type Attempt struct {
 	number   uint64 // attempts are numbered in the order in which they begin
 	eventID  string
 	began    time.Time
+	stored   bool
 }
 
-// Begin notes the beginning of an attempt. The caller must call End once.
-func (c *Consumer) Begin(eventID string) Attempt {
+// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. The
+// caller must call End once.
+func (c *Consumer) Begin(eventID string, stored bool) Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -136,7 +138,7 @@ func (c *Consumer) Begin(eventID string) Attempt {
 	c.streak.noteAttempt(eventID, c.totals())
 
 	c.attempts++
-	a := Attempt{consumer: c, number: c.attempts, eventID: eventID, began: time.Now()}
+	a := Attempt{consumer: c, number: c.attempts, eventID: eventID, began: time.Now(), stored: stored}
 	c.running[a] = struct{}{}
 
 	return a
@@ -263,6 +265,7 @@ func (c *Consumer) observe() (s ConsumerState) {
 		})
 		s.LongestAttempt = time.Since(oldest.began)
 		s.LongestEventID = identity.Printable(oldest.eventID)
+		s.LongestStored = oldest.stored
 	}
 
 	if time.Since(c.stuck.last) <= maxRepeatPause {
