@@ -46,6 +46,14 @@ var lockWaits = []string{
 		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
 }
 
+// The columns of a row of lockWaits.
+const (
+	waiterColumn    = iota // the id of the waiting connection
+	blockerColumn          // the id of the connection that it waits for
+	askerColumn            // the id of the connection that has run the query
+	statementColumn        // the text of the waiting statement
+)
+
 // MariaDB refreshes its tables of locks only if nobody has read them for 100 ms, so the readers of a process take
 // turns.
 var lockWaitsTurn sync.Mutex
@@ -96,7 +104,7 @@ func (Engine) FindWaiters(
 
 	for _, wait := range waits {
 		if isBlockedByTx(wait, conn.TxBackend) {
-			statements = append(statements, wait[3])
+			statements = append(statements, wait[statementColumn])
 		}
 	}
 
@@ -128,11 +136,12 @@ func hasLockWaits(ctx context.Context, conn store.IdleConn) (bool, error) {
 // isBlockedByTx reports whether the blocker in a row of lockWaits is the handler's transaction. For txBackend, see
 // [store.IdleConn].
 func isBlockedByTx(wait []string, txBackend int64) bool {
-	if txBackend == 0 {
-		return wait[1] == wait[2]
+	askerRunsTx := txBackend == 0
+	if askerRunsTx {
+		return wait[blockerColumn] == wait[askerColumn]
 	}
 
-	return wait[1] == strconv.FormatInt(txBackend, 10)
+	return wait[blockerColumn] == strconv.FormatInt(txBackend, 10)
 }
 
 // followWaits finds who blocks a connection, directly or through a chain of waits. waits has the rows of lockWaits. For
@@ -143,8 +152,8 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 
 	for i := 0; i < len(reached); i++ {
 		for _, wait := range waits {
-			waiter := wait[0]
-			blocker := wait[1]
+			waiter := wait[waiterColumn]
+			blocker := wait[blockerColumn]
 
 			switch {
 			case waiter != reached[i] || slices.Contains(reached, blocker):

@@ -47,7 +47,9 @@ func addGuard(ctx context.Context, tx *store.Tx) error {
 	// Engage the guard at once in two cases. Without autocommit, or without readable flags, a disengaged guard cannot
 	// see the transaction end. With a wrapped driver, a hook could ask for the transaction in the middle of a
 	// statement, when the guard cannot be engaged.
-	if flags, _ := statusFlags(tx); flags&flagAutocommit == 0 || tx.IsWrapped() {
+	flags, known := statusFlags(tx)
+	showsAutocommit := known && flags&flagAutocommit != 0
+	if !showsAutocommit || tx.IsWrapped() {
 		return tx.Guard.Engage(ctx)
 	}
 
@@ -144,7 +146,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 	if tx.Batch {
 		// vtgate accepts the release of any savepoint while a new transaction has not reached a shard.
 		open, err := isBatchOpen(ctx, tx, claimed)
-		if !open || !thorough || !isVitess(tx) {
+		needsStampCheck := open && thorough && isVitess(tx)
+		if !needsStampCheck {
 			return open, err
 		}
 	}

@@ -31,9 +31,10 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 
 	statement := claimOne
 	args := routedArgs(tx, append(c, stamp(tx))...)
-	if key := int64(e.UnlessHeld); key != 0 {
+	if e.HasOrderingKey() {
+		orderingKey := int64(e.UnlessHeld)
 		statement = claimOneUnlessHeld
-		args = append([]any{key, key}, args...)
+		args = append([]any{orderingKey, orderingKey}, args...)
 	}
 
 	claimed, err := runClaim(ctx, tx, statement, args...)

@@ -41,22 +41,24 @@ func catalogNames(t store.Tables) *strings.Replacer {
 		"{payloads_name}", "'"+t.Side("payloads").Name+"'", "{outputs_name}", "'"+t.Side("outputs").Name+"'")
 }
 
-// Error numbers about columns and indexes.
+// Error numbers about databases, tables, columns and indexes.
 const (
-	columnExists = 1060
-	indexExists  = 1061
-	indexMissing = 1176
+	databaseMissing = 1049
+	tableMissing    = 1146
+	columnExists    = 1060
+	indexExists     = 1061
+	indexMissing    = 1176
 )
 
 // ApplyStatement runs a migration's statement. It is not an error if a concurrent migration has just added the same
 // column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
-	if _, err := tx.SQL.ExecContext(ctx,
-		statement); errorNumber(err) != indexExists && errorNumber(err) != columnExists {
-		return err
+	_, err := tx.SQL.ExecContext(ctx, statement)
+	if errorNumber(err) == indexExists || errorNumber(err) == columnExists {
+		return nil
 	}
 
-	return nil
+	return err
 }
 
 // AdaptStatements implements [schema.StatementAdapter] for Vitess.
@@ -131,7 +133,9 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 }
 
 // isAbsent reports whether an error says that a table or its database does not exist.
-func isAbsent(err error) bool { return errorNumber(err) == 1146 || errorNumber(err) == 1049 }
+func isAbsent(err error) bool {
+	return errorNumber(err) == tableMissing || errorNumber(err) == databaseMissing
+}
 
 // ProbeTable checks that a table has its columns and indexes. It neither reads rows nor takes locks.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {

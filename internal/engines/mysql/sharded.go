@@ -46,6 +46,9 @@ func (e Sharded) HomeKey() store.ShardKey {
 // Fill keeps the parts of a statement that are for sharded tables.
 func (Sharded) Fill(t store.Tables, statement string) string { return fill(t, statement, "$1") }
 
+// isRouted reports whether tx is a routed transaction; see [Sharded].
+func isRouted(tx *store.Tx) bool { return tx.ShardKey != nil }
+
 // routedArgs appends the shard key, if the transaction has one, to the arguments of a statement.
 func routedArgs(tx *store.Tx, args ...any) []any { return withShardKey(tx.ShardKey, args...) }
 
@@ -105,7 +108,7 @@ func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) 
 
 // Owned returns the keys of messages that are leased with these tokens.
 func (e Sharded) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
-	if tx.ShardKey == nil {
+	if !isRouted(tx) {
 		return e.Engine.Owned(ctx, tx, tokens)
 	}
 
@@ -115,7 +118,7 @@ func (e Sharded) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) 
 // Record returns the record of an event.
 func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
 	switch {
-	case tx.ShardKey == nil:
+	case !isRouted(tx):
 		return e.Engine.Record(ctx, tx, key, outputs)
 	case outputs:
 		return tx.Record(ctx, routedRecord, routedArgs(tx, key[:])...)
@@ -127,7 +130,7 @@ func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, out
 // StoreOutputs stores an event's outputs. In a routed transaction it does not check that the event is on record,
 // because IsOpen checks the claim.
 func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs) (bool, error) {
-	if tx.ShardKey == nil {
+	if !isRouted(tx) {
 		return e.Engine.StoreOutputs(ctx, tx, key, o)
 	}
 
@@ -155,7 +158,7 @@ func (Sharded) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity
 
 // Steps returns the results of an event's steps.
 func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]store.Step, error) {
-	if tx.ShardKey == nil {
+	if !isRouted(tx) {
 		return e.Engine.Steps(ctx, tx, key)
 	}
 
@@ -167,7 +170,7 @@ func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]s
 // KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
 func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
 	values := `VALUES (?, ?, ?, ?)`
-	if tx.ShardKey == nil {
+	if !isRouted(tx) {
 		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
 	}
 
@@ -307,8 +310,9 @@ func (e Sharded) checkKeyType(ctx context.Context, tx *store.Tx, table store.Tab
 
 	name := types[0].DatabaseTypeName()
 	isInteger := strings.HasSuffix(name, "INT")
+	wantsInteger := !e.TextKeys
 
-	if name != "" && isInteger == e.TextKeys {
+	if name != "" && isInteger != wantsInteger {
 		return unsafeSetup("the column shard_key of %s is a %s, but the function of WithShardKey returns %T",
 			table, name, e.HomeKey())
 	}

@@ -37,7 +37,7 @@ func (Sharded) PrepareSession(
 	tx.Inline = inlineArguments
 
 	switch {
-	case tx.ShardKey != nil:
+	case isRouted(tx):
 		// This transaction only reads or saves steps. Setting its isolation level would need the first shard.
 		return &sql.TxOptions{}, nil
 	case tx.Shard != "":
@@ -129,7 +129,10 @@ func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 // SetUpTx checks once per keyspaceTTL that Vitess applies the isolation level of the inbox's own transactions.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) error {
 	k := serverOf(tx).keyspace
-	if k == nil || onlyReads(limits) || limits == nil || tx.ShardKey != nil || k.appliesSettings.Load() {
+	isHandlerTx := limits == nil
+	mayKeepSessionLevel := onlyReads(limits) || isRouted(tx) // see PrepareSession and prepareIsolation
+
+	if k == nil || isHandlerTx || mayKeepSessionLevel || k.appliesSettings.Load() {
 		return nil
 	}
 

@@ -25,11 +25,21 @@ func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, err
 	return conn.QueryInt(ctx, `SELECT pg_backend_pid()`)
 }
 
+// isTxConn reports whether conn is the connection that runs the handler's transaction, and not a second connection
+// from which the inbox inspects that transaction.
+func isTxConn(conn store.IdleConn) bool { return conn.TxBackend == 0 }
+
+// txPID returns an SQL expression for the process id of the handler's transaction. On the transaction's own connection,
+// TxBackend is 0, and the server supplies the id. An unknown id is -1, which matches no process.
+func txPID(conn store.IdleConn) string {
+	return fmt.Sprintf(`COALESCE(NULLIF(%d, 0), pg_backend_pid())`, conn.TxBackend)
+}
+
 // FindBlocker follows the chain of waits, because a statement queues behind others that wait for the same row.
 func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, pid int64) (store.Blocker, error) {
 	blockers, err := conn.Query(ctx, fmt.Sprintf(`WITH RECURSIVE blockers (pid) AS (
 			SELECT unnest(pg_blocking_pids(%d)) UNION SELECT unnest(pg_blocking_pids(pid)) FROM blockers
-		) SELECT (pid = COALESCE(NULLIF(%d, 0), pg_backend_pid()))::text FROM blockers`, pid, conn.TxBackend))
+		) SELECT (pid = %s)::text FROM blockers`, pid, txPID(conn)))
 
 	switch {
 	case len(blockers) == 0:
@@ -44,7 +54,9 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, pid int64) (
 // FindWaiters returns the statements that wait for the transaction's locks. It needs no privilege, but cannot see the
 // text of other roles' statements.
 func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Duration) (statements []string, err error) {
-	if conn.TxBackend == 0 { // a server that hides these views must not abort the handler's transaction
+	if isTxConn(conn) {
+		// A server may hide pg_locks or pg_stat_activity. The savepoint keeps that error from aborting the handler's
+		// transaction.
 		if _, err := conn.Query(ctx, `SAVEPOINT inbox_waiters`); err != nil {
 			return nil, err
 		}
@@ -63,7 +75,7 @@ func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Durat
 
 	rows, err := conn.Query(ctx, fmt.Sprintf(`SELECT (SELECT query FROM pg_stat_activity AS a WHERE a.pid = l.pid)
 		FROM pg_locks AS l WHERE CASE WHEN granted THEN false
-			ELSE COALESCE(NULLIF(%d, 0), pg_backend_pid()) = ANY(pg_blocking_pids(pid)) END`, conn.TxBackend))
+			ELSE %s = ANY(pg_blocking_pids(pid)) END`, txPID(conn)))
 
 	return slices.Concat(rows...), err
 }

@@ -62,8 +62,8 @@ func (Engine) Prepared() []string {
 	return []string{
 		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage,
 		deleteMessages,
-		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, finished, clock,
-		due, renew, owned, finish, release,
+		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, ledgerFields,
+		clock, due, renew, owned, finish, release,
 		lockOrder, makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
@@ -87,11 +87,13 @@ const useIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config
 // a stalled session would keep the upkeep's lease from other processes. transaction_timeout, which exists since
 // PostgreSQL 17, is turned off.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
-	if l == nil {
+	isHandlerTx := l == nil
+	if isHandlerTx {
 		return nil
 	}
 
-	if l.Lock == 0 && l.Statement == 0 {
+	keepsRoleTimeouts := l.Lock == 0 && l.Statement == 0
+	if keepsRoleTimeouts {
 		return tx.Run(ctx, useIndexes)
 	}
 

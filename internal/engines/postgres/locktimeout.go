@@ -46,5 +46,8 @@ func acceptsScripts(tx *store.Tx) (accepts bool) {
 		return nil
 	})
 
-	return accepts && tx.Status != nil
+	// readStatus sets tx.Status only for lib/pq and pgx. Before its first call, every driver counts as unknown.
+	isKnownDriver := tx.Status != nil
+
+	return accepts && isKnownDriver
 }

@@ -101,13 +101,13 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 // RepairNumbering advances the sequence past the stored messages. By default, only the owner has the privilege for
 // that.
 func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
-	const goOn = `SELECT setval(pg_get_serial_sequence('{payloads}', 'seq'), max(seq)) FROM {payloads}`
+	const advanceSequence = `SELECT setval(pg_get_serial_sequence('{payloads}', 'seq'), max(seq)) FROM {payloads}`
 
-	if err := tx.Run(ctx, goOn); err != nil {
+	if err := tx.Run(ctx, advanceSequence); err != nil {
 		return fmt.Errorf(
 			"the sequence of stored messages was reset, as after an upgrade by logical "+
 				"replication, and their order is lost; run: %s: %w",
-			tx.Tables.Fill(goOn), err)
+			tx.Tables.Fill(advanceSequence), err)
 	}
 
 	return nil
@@ -136,8 +136,8 @@ const (
 			(SELECT (extract(epoch FROM due_at) * 1000000)::bigint FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			(SELECT seq FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			{clock}`
-	finished = `SELECT key, processed_at IS NOT NULL, (extract(epoch FROM received_at) * 1000000)::bigint FROM {ledger} WHERE key = ANY($1::uuid[])`
-	clock    = `SELECT {clock}`
+	ledgerFields = `SELECT key, processed_at IS NOT NULL, (extract(epoch FROM received_at) * 1000000)::bigint FROM {ledger} WHERE key = ANY($1::uuid[])`
+	clock        = `SELECT {clock}`
 )
 
 // Fetch leases messages that are due. A second statement looks their events up, with the keys as arguments. A join with
@@ -171,7 +171,7 @@ func (Engine) Fetch(
 func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) error {
 	records, err := store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *queue.Leased) error {
 		return rows.Scan(key, &r.Processed, &r.ReceivedAt)
-	}, finished, columnArrays(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
+	}, ledgerFields, columnArrays(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
 
 	for i, m := range messages {
 		messages[i].Processed = records[m.Key].Processed

@@ -254,18 +254,20 @@ func copyRightsStatements(ctx context.Context, tx *store.Tx) (rights []string, e
 // even if ctx has ended. If that fails too, the error says how to drop it. If the process dies, the next process
 // continues.
 func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []store.Range) (err error) {
-	var open string
+	var dropConstraint string // the statement for the error text; "" until a step has begun
 
 	for done := false; !done && err == nil; {
 		err = run(ctx, shortStatements, func(tx *store.Tx) (err error) {
-			open = fillRange(tx.Tables, store.Range{}, openDefault)
+			dropConstraint = fillRange(tx.Tables, store.Range{}, openDefault)
 			done, err = runNextStep(ctx, tx, ranges)
 
 			return err
 		})
 	}
 
-	if err == nil || len(ranges) == 0 || open == "" { // nothing was done
+	hasBegun := dropConstraint != ""
+	mayLeaveConstraint := err != nil && len(ranges) > 0 && hasBegun
+	if !mayLeaveConstraint {
 		return err
 	}
 
@@ -277,7 +279,7 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 	if failed != nil {
 		failed = fmt.Errorf(
 			"events may be refused from the next period on, unless Migrate succeeds before or you run %s: %w",
-			open, failed)
+			dropConstraint, failed)
 	}
 
 	return errors.Join(err, failed)
@@ -294,8 +296,12 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 	}
 
 	planned, err := nextStep(ctx, tx, ranges)
-	if err != nil || planned.name == "" {
-		return err == nil, err
+	if err != nil {
+		return false, err
+	}
+
+	if planned.name == noStep {
+		return true, nil
 	}
 
 	if err := execOnRange(ctx, tx, store.Range{}, `ROLLBACK TO SAVEPOINT look`); err != nil {
@@ -325,10 +331,13 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 // step is one transaction of MakePartitions. The order is close (add the constraint), validate, attach (once per
 // partition) and open (drop the constraint).
 type step struct {
-	name       string // "" if there is nothing to do
+	name       string
 	partition  store.Range
 	statements []string
 }
+
+// noStep is the name of the zero step, which means that there is nothing to do.
+const noStep = ""
 
 // nextStep derives the next step from the catalog. The constraint's comment lists the partitions that it covers.
 func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next step, err error) {

@@ -83,7 +83,8 @@ const defaultBusyTimeout = 5000
 // another writer, which under load is always the case. So the inbox's own writing transactions begin with an empty
 // DELETE.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
-	if l == nil { // this is a handler's transaction
+	isHandlerTx := l == nil
+	if isHandlerTx {
 		err := tx.OnConn(func(driverConn any) error {
 			tx.MayCommit = new(atomic.Bool)
 			refuseCommits(driverConn, tx.MayCommit)
@@ -100,7 +101,7 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 		err = setBusyTimeout(ctx, tx, defaultBusyTimeout)
 	}
 
-	if err == nil && l != nil && l.Writes {
+	if err == nil && !isHandlerTx && l.Writes {
 		err = tx.Run(ctx, `DELETE FROM {upkeep} WHERE false`)
 	}
 

@@ -102,12 +102,13 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ 
 		return processed, err
 	}
 
-	_, nested := tx.SQL.ExecContext(ctx, `BEGIN`)
-	if nested == nil {
+	_, beginErr := tx.SQL.ExecContext(ctx, `BEGIN`)
+	isOpen := beginErr != nil // SQLite refuses BEGIN inside a transaction
+	if !isOpen {
 		_, err = tx.SQL.ExecContext(ctx, `ROLLBACK`) // ends the transaction that the test began
 	}
 
-	return nested != nil, err
+	return isOpen, err
 }
 
 // Unclaim marks the events that a transaction claimed as unprocessed. It recognises their rows by processed_at.
