@@ -33,8 +33,8 @@ func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, err
 	return conn.QueryInt(ctx, `SELECT CONNECTION_ID()`)
 }
 
-// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, the asking
-// connection, and the waiting statement. They need SELECT on performance_schema and PROCESS respectively.
+// lockWaits are the queries of MySQL and of MariaDB for the statements that wait for row locks. MySQL's query needs the
+// privilege SELECT on performance_schema, and MariaDB's query needs PROCESS.
 var lockWaits = []string{
 	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID(), r.processlist_info
 		FROM performance_schema.data_lock_waits AS w
@@ -54,13 +54,14 @@ const (
 	statementColumn        // the text of the waiting statement
 )
 
-// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms, so the readers of a process take
-// turns.
+// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms. So the readers of a process take
+// turns, and each turn ends lockWaitsPause after the read.
 var lockWaitsTurn sync.Mutex
 
 const lockWaitsPause = 120 * time.Millisecond
 
-// FindBlocker asks for the holders of row locks. Without the privilege for that, it only knows whether anybody waits.
+// FindBlocker asks for the holders of row locks. The blocker is unknown if the statement waits for a metadata lock.
+// Without the privilege to see row locks, the blocker is also unknown whenever any statement on the server waits.
 func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (store.Blocker, error) {
 	onMetadata, err := conn.Query(ctx, fmt.Sprintf(`SELECT id FROM information_schema.processlist
 		WHERE id = %d AND state = 'Waiting for table metadata lock'`, id))
@@ -133,8 +134,8 @@ func hasLockWaits(ctx context.Context, conn store.IdleConn) (bool, error) {
 	return len(waiting) > 0, err
 }
 
-// isBlockedByTx reports whether the blocker in a row of lockWaits is the handler's transaction. For txBackend, see
-// [store.IdleConn].
+// isBlockedByTx reports whether the blocker in a row of lockWaits is the handler's transaction. txBackend is the id of
+// that transaction's connection, or 0 if that connection has run the query itself; see [store.IdleConn].
 func isBlockedByTx(wait []string, txBackend int64) bool {
 	askerRunsTx := txBackend == 0
 	if askerRunsTx {
@@ -145,7 +146,7 @@ func isBlockedByTx(wait []string, txBackend int64) bool {
 }
 
 // followWaits finds who blocks a connection, directly or through a chain of waits. waits has the rows of lockWaits. For
-// txBackend, see [store.IdleConn].
+// txBackend, see isBlockedByTx.
 func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	found := store.NoBlocker
 	reached := []string{id}

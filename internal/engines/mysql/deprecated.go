@@ -10,6 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file implements [store.DeprecatedStatements], which the deprecated options need.
+
 // LimitLockWait sets innodb_lock_wait_timeout for fn, in whole seconds. If it cannot be restored, the connection is
 // discarded.
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
@@ -20,7 +22,8 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 		fn)
 }
 
-// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+// DeleteSteps deletes an event's rows of the steps table whose names match a LIKE pattern. The deprecated count of
+// attempts is stored in such rows; see store/queue/deprecated.go.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
 	return tx.Run(ctx, `DELETE FROM {steps} WHERE "key" = ? AND step LIKE ?`, key[:], pattern)
 }

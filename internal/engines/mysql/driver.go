@@ -47,8 +47,8 @@ func (Engine) Interrupter(any) io.Closer { return nil }
 
 const goSQLDriver = "github.com/go-sql-driver/mysql"
 
-// HangUp closes go-sql-driver's own connection. A wrapper that borrows its connections, as inboxtest's does, would
-// return it to another pool, possibly with autocommit turned off.
+// HangUp closes go-sql-driver's own connection. Closing only a wrapper is not enough: a wrapper that borrows its
+// connections, as inboxtest's does, would return the connection to another pool, possibly with autocommit turned off.
 func (Engine) HangUp(_ context.Context, driverConn any) {
 	if conn, ok := driverConn.(io.Closer); ok && store.PackageOf(driverConn) == goSQLDriver {
 		_ = conn.Close() // database/sql closes it again, which the driver allows
@@ -61,8 +61,9 @@ var _ store.IdleLimiter = Engine{}
 // may.
 func (Engine) Ping(ctx context.Context, conn store.IdleConn) error { return conn.Ping(ctx) }
 
-// LiftIdleLimit raises the session's idle timeouts, so the connection is closed afterwards. Only MariaDB runs the part
-// in /*M! */. On Vitess it does nothing, because a session cannot change the limits there.
+// LiftIdleLimit raises the session's idle timeouts. The pool's next user must not inherit them, so they count as a
+// leftover, which closes the connection after the transaction. Only MariaDB runs the part in /*M! */. On Vitess,
+// LiftIdleLimit does nothing, because a session cannot change the limits there.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 	if isVitess(tx) {
 		return nil

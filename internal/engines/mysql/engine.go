@@ -1,8 +1,10 @@
 // Package mysql keeps the inbox in MariaDB, MySQL or Vitess. It has all SQL that the inbox sends there.
 //
-// A statement in a handler's transaction needs a counterpart in sharded.go. A routed statement may name a new column
-// only in an INSERT's column list, because vtgate's copy of the schema lags. Errors, not row counts, decide a claim,
-// because the counts depend on the driver's settings.
+// A statement in a handler's transaction needs a counterpart in sharded.go, which names the shard key so that vtgate,
+// the proxy of Vitess, can route it. Such a routed statement may name a new column only in an INSERT's column list,
+// because vtgate's copy of the schema lags.
+//
+// Errors, not row counts, decide a claim, because the counts depend on the driver's settings.
 package mysql
 
 import (
@@ -75,6 +77,7 @@ func (Engine) Fill(t store.Tables, statement string) string { return fill(t, sta
 // shardedPart matches a part of a statement that only [Sharded] keeps, such as [[, shard_key]].
 var shardedPart = regexp.MustCompile(`\[\[(.*?)\]\]`)
 
+// fill replaces each sharded part by shardedPartTemplate: "" removes the part, and "$1" keeps its content.
 func fill(t store.Tables, statement, shardedPartTemplate string) string {
 	statement = shardedPart.ReplaceAllString(shorthands.Replace(statement), shardedPartTemplate)
 
@@ -107,7 +110,8 @@ func withShortLockWait(ctx context.Context, tx *store.Tx, fn func() error) error
 		`SET @@innodb_lock_wait_timeout = @inbox_lock_wait`, fn)
 }
 
-// withSetting changes the session while fn runs. If the session cannot be restored, the connection is discarded.
+// withSetting changes the session while fn runs. The change counts as a leftover until it is undone, so the connection
+// is discarded if the session cannot be restored.
 func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
 	tx.Leftovers.Add(1)
 

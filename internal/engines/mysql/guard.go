@@ -17,11 +17,13 @@ import (
 // transaction, which IsOpen detects.
 
 const (
-	// A savepoint disappears with its transaction, whether that commits or rolls back.
+	// The mark is a savepoint that shows whether a batch's transaction is still open: a savepoint disappears with its
+	// transaction, whether that commits or rolls back.
 	setMark     = `SAVEPOINT inbox_claimed`
 	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
 	noSavepoint = 1305 // the error number for a savepoint that does not exist
 
+	// stampOf reads the column batch, which has the stamp (a random number) of the transaction that claimed the event.
 	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
 )
 
@@ -85,7 +87,9 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 		err = g.changeSession(ctx, autocommits)
 	}
 
-	if err == nil && hasEnded(g.tx) { // an error carries no status flags, but the answer to SET does
+	// The server's error for a failed statement carries no status flags. The answer to changeSession's SET does, so
+	// only now can a rollback show.
+	if err == nil && hasEnded(g.tx) {
 		err = rollbackError(g.tx)
 	}
 
@@ -98,8 +102,8 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 	return err
 }
 
-// changeSession can turn autocommit off, and on Vitess forbids writes to a second shard, until the connection returns
-// to the pool.
+// changeSession turns autocommit off if endAutocommit is set. On Vitess, it also forbids writes to a second shard. Both
+// changes last until the connection returns to the pool.
 func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 	var set, restore []string
 
@@ -108,7 +112,8 @@ func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 		restore = append(restore, `autocommit = 1`)
 	}
 
-	// The pool's other users may have changed the mode, and even an unsharded keyspace has other keyspaces beside it.
+	// Set the mode even if it is the keyspace's default, because the pool's other users may have changed it. An
+	// unsharded keyspace needs the mode too, because a handler could write to another keyspace.
 	if k := serverOf(g.tx).keyspace; k != nil && !g.singleShard {
 		set = append(set, `transaction_mode = 'single'`)
 		g.singleShard = true
@@ -144,7 +149,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 	}
 
 	if tx.Batch {
-		// vtgate accepts the release of any savepoint while a new transaction has not reached a shard.
+		// On Vitess the savepoint proves less: vtgate accepts the release of any savepoint while a new transaction has
+		// not reached a shard. So a thorough check also compares the stamp.
 		open, err := isBatchOpen(ctx, tx, claimed)
 		needsStampCheck := open && thorough && isVitess(tx)
 		if !needsStampCheck {
@@ -177,8 +183,8 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 	return false, err
 }
 
-// checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may
-// have written it.
+// checkStamp returns errRolledBack unless the event's row has this transaction's stamp. That the row exists proves
+// nothing: after a rollback, a duplicate may have written it.
 func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
 	found, err := store.Get[string](ctx, tx, stampOf, routedArgs(tx, claimed[:])...)
 	if err != nil || found == tx.Stamp {

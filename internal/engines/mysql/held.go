@@ -7,13 +7,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A handler's transaction must not read the stored messages. In an INSERT, the read would lock a gap of the index until
-// the handler returns, and no failed message could be stored meanwhile. A SELECT would fix the handler's snapshot too
-// early.
+// An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks the
+// key. A new message of a held key must not be claimed, because it would overtake the stored messages.
+
+// The test for a held key reads the stored messages, which a handler's transaction must not do. In an INSERT, the read
+// would lock a gap of the index until the handler returns, and no failed message could be stored meanwhile. A SELECT
+// would fix the handler's snapshot too early.
 
 var _ store.LockingClaimer = Engine{}
 
-// The two reasons why an ordering key is held. Each is followed by the key.
+// These fragments find the two kinds of messages that hold an ordering key. The caller appends the key.
 const (
 	unfinishedOf = `FROM {payloads} AS p FORCE INDEX (key_order) WHERE p.dead_at IS NULL AND p.ordering_key = `
 	blockingOf   = `FROM {payloads} AS p FORCE INDEX (blocking) WHERE ` + isBlocking + ` AND p.ordering_key = `
@@ -49,7 +52,8 @@ func (Engine) ClaimUnlessHeld(conn store.Connection) string {
 	return ""
 }
 
-// HeldQuery returns a statement that finds the held keys. For a single key, vtgate can plan it.
+// HeldQuery returns a statement that finds the held keys. The statement for a single key has no JSON_TABLE, so that
+// vtgate, the proxy of Vitess, can plan it.
 func (Engine) HeldQuery(order []store.OrderingKey, shardKey store.ShardKey) (string, error) {
 	keys := store.JoinOrderingKeys(order)
 	if len(order) > 1 {

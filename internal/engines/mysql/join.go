@@ -24,6 +24,5 @@ func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.Isolation
 	return store.ParseIsolation(name)
 }
 
-// KeepsSnapshot marks the engine: at InnoDB's default level, plain reads use the snapshot of the transaction's first
-// read.
+// KeepsSnapshot declares that, at InnoDB's default level, plain reads use the snapshot of the transaction's first read.
 func (Engine) KeepsSnapshot() {}

@@ -24,7 +24,7 @@ const (
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
 
-// Claim records an event as processed, unless it is on record.
+// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	c := eventColumns(e)
 	c[0] = e.Key[:] // claimOne takes the key as bytes, not in hexadecimal
@@ -59,7 +59,8 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 	return claimed, addGuard(ctx, tx)
 }
 
-// runClaim runs a statement that claims events, and guards the transaction if the statement has written a row.
+// runClaim runs a statement that claims events. If the statement has written a row, runClaim adds the guard that
+// notices when the server ends the transaction; see guard.go.
 func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (bool, error) {
 	n, err := tx.Exec(ctx, statement, args...)
 	if err != nil || n == 0 {
@@ -125,7 +126,8 @@ func withoutKnown(events []store.Event, known store.Keys) []store.Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return known[e.Key] })
 }
 
-// stamp returns the transaction's random number, which marks the rows that the transaction claims.
+// stamp returns the transaction's random number, and chooses it on first use. Every claim writes the stamp to the
+// column batch, even outside a batch, so that the transaction can recognise its rows.
 func stamp(tx *store.Tx) string {
 	if tx.Stamp == "" {
 		tx.Stamp = strconv.FormatInt(rand.Int64(), 10)
@@ -166,8 +168,9 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, stamp(tx), key[:])
 }
 
-// Unclaim marks the events with this stamp as unprocessed. Normally there are none. It first looks for them without a
-// lock, because an UPDATE would also wait for events that another process is handling by now.
+// Unclaim marks the events with this stamp as unprocessed. Normally the claims were rolled back, and no row has the
+// stamp. So Unclaim first looks for the rows without a lock, because an UPDATE would also wait for events that another
+// process is handling by now.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	found, err := tx.Keys(ctx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.batch = ?`,

@@ -44,7 +44,8 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 	return fresh, err
 }
 
-// Unfinished tests whether the messages of events have to be stored again.
+// Unfinished tests whether the messages of events have to be stored again. That is so if an event has no stored
+// message, and either is unprocessed or still has outputs.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
@@ -68,8 +69,9 @@ const maxStatementBytes = 1 << 19
 
 const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
 
-// StoreMessages stores the messages of a queue, and returns the highest seq. Only the bounds of ordering keys need that
-// number, so it returns 0 if no message has an ordering key.
+// StoreMessages stores the messages of a queue, and returns the highest seq. Package queue needs that number only for
+// its bounds, the seqs at which lookups by ordering key start. So StoreMessages saves the query and returns 0 if no
+// message has an ordering key.
 func (Engine) StoreMessages(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
 ) (int64, error) {
@@ -88,6 +90,7 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 	return err
 }
 
+// insertMessages inserts messages, and halves the list until each part fits into maxStatementBytes or has one message.
 func insertMessages(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
 ) error {
@@ -147,21 +150,24 @@ func (e Engine) checkSize(ctx context.Context, tx *store.Tx, value []byte) error
 // RepairNumbering does nothing: AUTO_INCREMENT always continues above the existing rows.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
-// leaseFetched sets attempts and last_error first, because MySQL sets columns one after another.
 const (
-	// newAttempt is false if a fetch takes over a lease that expired before the last outage ended.
+	// newAttempt is true if a fetch counts as an attempt. It does not count if it takes over a lease that expired
+	// before the last outage ended. The argument is the time since that outage.
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
 	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
 		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
+	// leaseFetched sets attempts and last_error first: they read the old owner and due_at, and MySQL sets columns one
+	// after another.
 	leaseFetched = `UPDATE {rows}
 		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
 var (
-	// findDue takes no locks. A locking scan stops only at a row that exists. While an old snapshot is open, it would
-	// read a page for the obsolete index entry of each recent lease on its way. Reading a column outside the index
-	// makes InnoDB check the range itself.
+	// findDue takes no locks; lockDue then locks the rows that it has found. A locking scan would be slow, because it
+	// stops only at a row that exists. While an old snapshot is open, such a scan would read a page for the obsolete
+	// index entry of each recent lease on its way. findDue reads p.key, a column outside the index, which makes InnoDB
+	// check the range itself.
 	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
 		WHERE p.queue = ? AND p.due_at <= {now} AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
@@ -251,7 +257,8 @@ const (
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
-// Renew extends leases. A message that a transaction has locked still belongs to its owner.
+// Renew extends leases, and returns the keys whose tokens are still valid. It skips a message that a transaction has
+// locked, but returns that message's key too, because the message still belongs to its owner.
 func (e Engine) Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error) {
 	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
 	if err == nil && len(free) > 0 {
@@ -312,11 +319,11 @@ func (e Engine) Finish(
 	return gone, err
 }
 
-// release ends leases. A message whose event is processed still has unpublished outputs, so it is retried unless it is
-// [queue.Undeliverable]. MySQL assigns columns from left to right, so no column is read after it is set, and due_at
-// comes last.
+// If a message's event is already processed, only its outputs remain to be published. Such a message becomes a dead
+// letter if its outcome is [queue.Undeliverable], and is retried after any other outcome.
 const (
 	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
+	// MySQL assigns columns from left to right, so release reads no column after it has set it, and sets due_at last.
 	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
 		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
 		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END, p.rejected = ` + outcome + ` = 'rejected',

@@ -77,6 +77,8 @@ func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []stri
 	return adapted
 }
 
+// conditionalDDL matches the statement with which a migration chooses between DDL and a no-op, and captures the DDL.
+// The migration then prepares, executes and deallocates that choice under the name inbox_ddl.
 var conditionalDDL = regexp.MustCompile(`(?s)SET @inbox_ddl = .*'DO 0', '(.*)'\)$`)
 
 // adaptToVitess returns the statement to run instead of a migration's statement, or "". Vitess cannot prepare DDL, so
@@ -93,8 +95,8 @@ func adaptToVitess(statement string) string {
 	return statement
 }
 
-// LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers
-// before anything is created.
+// LockMigrations takes no lock, since concurrent processes may run the same statements. Except on Vitess, it refuses a
+// server without JSON_TABLE or InnoDB before anything is created.
 func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	if isVitess(tx) {
 		return nil

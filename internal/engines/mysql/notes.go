@@ -6,6 +6,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A note is a named text, such as a process's heartbeat; see [store.NoteStatements]. Notes have no table of their own,
+// and reuse three columns of the upkeep table: duty has the note's name, last_error has its text, and owner is all
+// zeros. Duties lists only the rows without an owner, so it skips notes.
+
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
@@ -15,7 +19,7 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 		list(notes, func(n store.Note) []any { return []any{n.Name, n.Text} }))
 }
 
-// LockNote creates or locks a note.
+// LockNote creates or locks a note. A note's ends_at is always NULL, so the assignment only locks the row.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	return withShortLockWait(ctx, tx, func() error {
 		return tx.Run(ctx,
@@ -30,8 +34,8 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 		prefix+"%")
 }
 
-// DeleteNotes deletes one row at a time. For a list the optimizer may read the whole table, and wait for the locks of
-// ordering keys.
+// DeleteNotes deletes one row at a time. For a list, the optimizer may read the whole table. It would then wait for the
+// rows of the same table that serve as the locks of ordering keys; see lockOrder.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
 	for _, name := range names {
 		if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ?`, name); err != nil {

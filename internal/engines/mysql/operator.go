@@ -69,7 +69,7 @@ func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err
 	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }
 
-// Steps returns the results of an event's steps.
+// Steps returns the saved results of an event's external calls (see [store.Step]), oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
 	return store.Rows(ctx, tx, store.ScanStep,
 		`SELECT s.step, s.result FROM {steps} AS s WHERE s.key = ? ORDER BY s.made_at`, key[:])
@@ -163,7 +163,8 @@ func (Engine) Search(
 		ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
-// attempted is true for a message p that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message p that has had an attempt that counts. It is also true while p waits for a delay
+// after an attempt that did not count (see queue.Postponed).
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
@@ -231,8 +232,8 @@ func (Engine) Counts(
 	return counts, nil
 }
 
-// countable is the start of a subquery for Stats. It reads a queue's messages in index order, so that a LIMIT also
-// limits the rows that are read.
+// countable is the start of a subquery for Stats, which appends a test of due_at and a LIMIT. It reads a queue's
+// messages in index order, so that the LIMIT also limits the rows that are read.
 const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
 		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'

@@ -11,11 +11,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file decides which message of an ordering key is due. A key's bound is a seq before which the key has only dead
+// letters and requeued messages. Package queue remembers the bounds, so that lookups can start there.
+
 // lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
 const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
 
-// serverRun changes when the server restarts or another server takes over. The low 24 bits of UUID_SHORT are a counter,
-// and the other bits hold the server's id and start time. An overflow of the counter only resets the bounds.
+// serverRun returns a text that changes when the server restarts or another server takes over; package queue then
+// forgets its bounds. The low 24 bits of UUID_SHORT are a counter, and the other bits hold the server's id and start
+// time. An overflow of the counter changes the text too, which only resets the bounds.
 const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
 
 // LockOrder uses row locks, because MySQL's named locks last for the session instead of the transaction. It returns
@@ -77,8 +81,8 @@ const (
 	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
-// MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new
-// bounds.
+// MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
+// it. It returns the keys' new bounds.
 func (Engine) MakeDue(
 	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64,
 ) (map[store.OrderingKey]int64, error) {
@@ -125,7 +129,8 @@ func (Engine) MakeDue(
 }
 
 // MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. It finds them without
-// locks first, because handlers may have locked the leased messages. A message keeps the rest of its pause.
+// locks first, because handlers may have locked the leased messages. If a message's due_at is in the future, that time
+// moves to not_before, so that the message keeps the rest of its delay.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	found, err := tx.Keys(ctx,
 		`SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL

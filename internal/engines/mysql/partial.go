@@ -10,11 +10,11 @@ import (
 
 var _ store.CommitDetector = Engine{}
 
-// EnsureStamp does nothing, because every claim has a stamp.
+// EnsureStamp does nothing, because every claim already writes the transaction's stamp, a random number, to its row.
 func (Engine) EnsureStamp(context.Context, *store.Tx) error { return nil }
 
-// MayHaveEnded is true for any working connection: under an engaged guard, the statement after a commit begins a new
-// transaction.
+// MayHaveEnded is true for any working connection, because the status flags cannot rule a commit out. An engaged guard
+// (see guard.go) has turned autocommit off, so the statement after a commit begins a new transaction.
 func (Engine) MayHaveEnded(tx *store.Tx) (working bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not working
 		validator, ok := driverConn.(driver.Validator)

@@ -31,7 +31,7 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block makes dead letters block their ordering keys.
+// Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {keys}
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
@@ -45,7 +45,8 @@ func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Ke
 		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
 }
 
-// HasMessage reports whether a message is stored. With shard keys, it needs a routed transaction.
+// HasMessage reports whether a message is stored, and locks it if lock is set. On sharded tables, tx must have a shard
+// key.
 func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
 	query := `SELECT true FROM {payloads} WHERE "key" = ?[[ AND shard_key = ?]]`
 	if lock {
@@ -62,12 +63,12 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 
 const deleteSteps = `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`
 
-// DeleteResults deletes outputs and steps.
+// DeleteResults deletes the events' outputs, and the saved results of their external calls (see [store.Step]).
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.ExecEach(ctx, []string{deletePublished, deleteSteps}, keyList(keys))
 }
 
-// ReplaceMessage replaces the encoding of a message.
+// ReplaceMessage overwrites a stored message with data, which is an encoded message.
 func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	if err := e.checkSize(ctx, tx, data); err != nil {
 		return err

@@ -34,7 +34,8 @@ var (
 // MaxShardKeyBytes is the size of the column for text keys.
 const MaxShardKeyBytes = 255
 
-// HomeKey returns zero, which is the column's default in the tables for the upkeep and the migrations.
+// HomeKey returns the shard key of the rows that belong to no event. It is zero, which is the column's default in the
+// tables for the upkeep and the migrations.
 func (e Sharded) HomeKey() store.ShardKey {
 	if e.TextKeys {
 		return "0"
@@ -77,7 +78,8 @@ const (
 		nowIfWaiting + `, ?)`
 )
 
-// Prepared returns the frequent writes of routed transactions. For queries, see inlineArguments.
+// Prepared returns the frequent writes of routed transactions. Their queries must not be prepared; inlineArguments says
+// why.
 func (Sharded) Prepared() []string {
 	return []string{claimOne, routedClaim, routedDelete, routedOutputs}
 }
@@ -220,9 +222,9 @@ func (Sharded) LatestKeys(ctx context.Context, tx *store.Tx, limit int) ([]ident
 		limit)
 }
 
-// LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed
-// would be on a shard to which their shard key does not belong. The names include the server, because resharding
-// replays the transactions of several shards on one server.
+// LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. The rows must
+// not stay, because they would be on a shard to which their shard key does not belong. The names include the server,
+// because resharding replays the transactions of several shards on one server.
 func (Sharded) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
 	const name = `CONCAT('order ', r.n, ' of ', @@server_id)`
 

@@ -33,7 +33,8 @@ func (Engine) Lead(
 	return store.Get[bool](ctx, tx, `SELECT owner = ? FROM {upkeep} WHERE duty = ?`, owner[:], lease)
 }
 
-// RecordPass keeps the last success and the last failure of a duty.
+// RecordPass records that a duty of the upkeep has succeeded, or has failed if failure is not empty. The duty's row
+// keeps both its last success and its last failure.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
 		VALUES (?, CASE WHEN ? = '' THEN {now} END, CASE WHEN ? <> '' THEN {now} END, NULLIF(?, ''))
@@ -42,7 +43,8 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 		duty, failure, failure, failure)
 }
 
-// Duties returns the last success and failure of each duty, ordered by name.
+// Duties returns the last success and failure of each duty, ordered by name. It skips the rows with an owner, which are
+// not duties but leases, pauses, notes and locks.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
 		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+
@@ -50,12 +52,12 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
-// its outputs wait.
+// its outputs wait to be published.
 const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 
-// ScanExpiredByKey tests the next events whose keys contain a time. It reads the primary key, in whose order the table
-// is stored.
+// ScanExpiredByKey tests the next events whose keys contain a time, which are the keys below X'80'. It reads the
+// primary key, in whose order the table is stored.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
@@ -69,7 +71,7 @@ func (Engine) ScanExpiredByKey(
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
-	// The seq of a position is the time at which the event was received, because the index has that before the key.
+	// Position.Seq holds received_at here, because the index is ordered by processed_at, received_at and the key.
 	return store.Rows(ctx, tx, store.ScanPosition,
 		`SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
 		WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+`

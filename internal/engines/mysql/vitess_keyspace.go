@@ -13,8 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// keyspace describes the Vitess keyspace that has the inbox's tables. vtgate answers the statements in this file
-// without a shard.
+// keyspace describes the Vitess keyspace (a logical database) that has the inbox's tables. vtgate, the proxy of Vitess,
+// answers the statements in this file without asking a shard.
 type keyspace struct {
 	name            string
 	target          string // the database in the DSN, such as "shop" or "shop@primary"
@@ -66,7 +66,8 @@ func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, err
 	return k, err
 }
 
-// findVindex returns the vindex by which all tables are sharded on shard_key, or "".
+// findVindex returns the vindex (the function that maps a value to its shard) on the column shard_key. It returns ""
+// unless that is the only vindex of each of the inbox's tables, and the same for all of them.
 func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vindex string, err error) {
 	for _, table := range conn.Tables.All() {
 		rows, err := queryTexts(ctx, conn, `SHOW VSCHEMA VINDEXES ON `+quote(keyspace)+`.`+quote(table))

@@ -24,8 +24,8 @@ func (Engine) PrepareSession(
 	return k.prepareIsolation(ctx, tx, opts, limits)
 }
 
-// PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without
-// planning them.
+// PrepareSession pins (binds) the session to the transaction's shard, if it has one. vtgate, the proxy of Vitess, then
+// forwards statements without planning them.
 func (Sharded) PrepareSession(
 	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
 ) (*sql.TxOptions, error) {
@@ -38,7 +38,9 @@ func (Sharded) PrepareSession(
 
 	switch {
 	case isRouted(tx):
-		// This transaction only reads or saves steps. Setting its isolation level would need the first shard.
+		// Only the inbox's own transactions have a shard key this early; a handler's transaction gets its key after it
+		// has begun. They only read, or save steps (see [store.Step]), and keep the session's isolation level, because
+		// setting a level would need the keyspace's first shard.
 		return &sql.TxOptions{}, nil
 	case tx.Shard != "":
 		if err := k.avoidReservation(ctx, tx); err != nil {
@@ -146,6 +148,7 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) e
 	return err
 }
 
+// onlyReads reports whether limits are those of one of the inbox's plain reads: no writes, shard key or timeouts.
 func onlyReads(limits *store.Limits) bool { return limits != nil && *limits == store.Limits{} }
 
 // inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and

@@ -113,9 +113,10 @@ var commands = []tableCommands{
 	{"migrations", "SELECT", ""},
 }
 
-// accessGaps requires a policy for every command that is required or granted: without a policy, SELECT, UPDATE and
-// DELETE succeed and find no rows. It does not evaluate a policy's expression, and only recognises the constant false.
-// The column access is a [schema.Access].
+// accessGaps finds the privileges and policies that the role lacks. Under row-level security, every command that is
+// required or granted needs a policy: without a policy, SELECT, UPDATE and DELETE succeed and find no rows. The query
+// does not evaluate a policy's expression, and only recognises the constant false. The column access is a
+// [schema.Access].
 const accessGaps = `WITH used AS MATERIALIZED (
 		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access, strpos(t.required, u.command) > 0 AS required,
 			u.command || COALESCE(' (' || a.attname || ')', '') AS privilege,

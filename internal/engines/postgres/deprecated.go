@@ -9,6 +9,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file implements [store.DeprecatedStatements], which the deprecated options need.
+
 // LimitLockWait sets lock_timeout for fn. After an error, the rollback restores it.
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
 	const setTimeout = `SELECT set_config('lock_timeout', $1, true)`
@@ -29,7 +31,8 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 	return tx.Run(ctx, setTimeout, previous)
 }
 
-// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+// DeleteSteps deletes an event's rows of the steps table whose names match a LIKE pattern. The deprecated count of
+// attempts is stored in such rows; see store/queue/deprecated.go.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
 	return tx.Run(ctx, `DELETE FROM {steps} WHERE key = $1 AND step LIKE $2`, key.String(), pattern)
 }

@@ -46,7 +46,8 @@ var durabilityQueries = []store.RiskQuery{
 // it.
 func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 
-// OverdueMessages returns the first message of each stalled queue. It reads all messages that are due or leased.
+// OverdueMessages returns the first message of each stalled queue: a queue that has no running lease, although a
+// message has been due for longer than age. It reads all messages that have a due_at.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
 		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)

@@ -84,7 +84,7 @@ func (e Engine) CheckDriver(driverConn any) string {
 	}
 }
 
-// LacksCode reports whether a server error's code is unreadable. It never is: the method SQLState is public API of both
+// LacksCode returns false. A server error's code is always readable, because the method SQLState is public API of both
 // drivers.
 func (Engine) LacksCode(error) bool { return false }
 
@@ -242,7 +242,7 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 var batchAPIs sync.Map
 
 // hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does
-// not, the spare savepoint costs a round trip of its own.
+// not, the savepoint that sendWithSpare would set costs a round trip of its own.
 func hasBatchAPI(driverConn any) bool {
 	t := reflect.TypeOf(driverConn)
 

@@ -2,6 +2,9 @@
 //
 // Queries on stored messages must not depend on the planner's statistics, so they use ANY or scalar subqueries instead
 // of joins and EXISTS. TestLookups counts the rows that they read.
+//
+// Two idioms recur. "(condition) IS TRUE" keeps the planner from looking rows up by that condition. "left(value, 0)"
+// evaluates a value for its side effect, and yields an empty text that can be appended to a result.
 package postgres
 
 import (
@@ -83,9 +86,9 @@ const useIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config
 	set_config('enable_sort', 'off', true), set_config('enable_hashjoin', 'off', true),
 	set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true), {limit_idle}`
 
-// SetUpTx makes the planner use indexes, and sets the time limits of the upkeep. The idle time is limited too, because
-// a stalled session would keep the upkeep's lease from other processes. transaction_timeout, which exists since
-// PostgreSQL 17, is turned off.
+// SetUpTx makes the planner use indexes in the inbox's own transactions. If l has the upkeep's timeouts, SetUpTx also
+// sets these, and turns off transaction_timeout, which exists since PostgreSQL 17. It then limits the idle time to five
+// seconds, because a stalled session would keep the upkeep's lease from other processes.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	isHandlerTx := l == nil
 	if isHandlerTx {

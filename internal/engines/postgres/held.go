@@ -6,6 +6,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks the
+// key. A new message of a held key must not be claimed, because it would overtake the stored messages.
+
 // isFree returns an SQL condition that is true if the ordering key is not held.
 func isFree(key string) string {
 	return hasNone(key, `p.dead_at IS NULL`) + ` AND ` + hasNone(key, isBlocking)
@@ -14,10 +17,10 @@ func isFree(key string) string {
 // hasNone returns an SQL condition that is true if the ordering key has no message p in the partial index with this
 // predicate.
 //
-// A claim cannot afford a round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for
-// each message. So the predicate is repeated with an alternative that looks expensive and never runs. For an index
-// scan, the planner drops that clause, because the index's predicate implies it. For a table scan, it adds the cost of
-// hashing the series, and so prefers the index.
+// The query must use that index, because a plan made for an empty table would scan a whole backlog for each message. A
+// claim cannot afford a round trip for useIndexes. So the predicate is repeated with an alternative that looks
+// expensive and never runs. For an index scan, the planner drops that clause, because the index's predicate implies it.
+// For a table scan, it adds the cost of hashing the series, and so prefers the index.
 func hasNone(key, predicate string) string {
 	return `(SELECT true FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + predicate + `
 		AND (` + predicate + ` OR p.seq IN (SELECT generate_series(1, 10000))) LIMIT 1) IS NULL`

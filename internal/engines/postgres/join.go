@@ -11,7 +11,8 @@ import (
 // RevertsSession declares that a rollback undoes SET and CREATE TEMPORARY TABLE.
 func (Engine) RevertsSession() {}
 
-// AbortsTx reports whether the server sent the error. It then refuses all statements until a rollback.
+// AbortsTx reports whether the server sent the error. After such an error, the server refuses all statements until a
+// rollback.
 func (Engine) AbortsTx(err error) bool {
 	var coded interface{ SQLState() string }
 
@@ -32,8 +33,8 @@ func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.Isolation
 	return store.ParseIsolation(name)
 }
 
-// ClearStaging returns a statement that does what ON COMMIT would do. The prefix pg_temp keeps the statement from
-// touching a permanent table of the same name.
+// ClearStaging returns a statement that drops or empties a temporary table, as its ON COMMIT clause would do. The
+// prefix pg_temp keeps the statement from touching a permanent table of the same name.
 func (Engine) ClearStaging(table string, drop bool) string {
 	if drop {
 		return `DROP TABLE IF EXISTS pg_temp.` + table + ` CASCADE`

@@ -38,11 +38,12 @@ const (
 		)
 		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
 
-	// stamp is the transaction's id. The rows that it wrote have it in xmin, cut to 32 bits.
+	// stamp is the transaction's id, or empty if the statement has claimed nothing. The rows that the transaction wrote
+	// have the id in xmin, cut to 32 bits.
 	stamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
 )
 
-// Claim records an event as processed, unless it is on record.
+// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	statement := claimOne
 	args := []any{
@@ -60,7 +61,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	return n == 1, err
 }
 
-// ClaimBatch records events as processed, unless they are on record.
+// ClaimBatch records events as processed, except those that are on record or whose ordering keys are held.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
 		return runBatchClaim(ctx, tx, claimManyUnlessHeld, columnArrays(events, 7, columnsWithOrderingKey))
@@ -80,8 +81,8 @@ func eventColumns(e store.Event) []string {
 	}
 }
 
-// runBatchClaim runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is
-// the requested timeout.
+// runBatchClaim runs a statement that returns the claimed keys, the stamp and the lock timeout that now applies. It
+// passes tx.LockTimeout as the last argument (see setLockTimeout), and updates tx.Stamp and tx.LockTimeout.
 func runBatchClaim(ctx context.Context, tx *store.Tx, statement string, args []any) (claimed store.Keys, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
 		var (
@@ -158,10 +159,13 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 	return n == 1, err
 }
 
+// isCurrent is true if the current transaction has an id, which a claim gives it, and if that id is the stamp in $1.
+// The empty stamp matches any id.
 const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::text) AND txid_current_if_assigned() IS NOT NULL, false)`
 
 // IsOpen reports whether the transaction is still open. It reads the status that the server has sent with its last
-// answer, if the driver has it. Only the stamp tells whether it still is the same transaction.
+// answer. That status cannot tell the claim's transaction from a new one. So IsOpen also asks the server if thorough is
+// set, or if the driver does not have the status.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough bool) (bool, error) {
 	status, err := readStatus(tx)
 	if err != nil || status == idle {
@@ -282,7 +286,7 @@ func sightings(condition string) string {
 		`) IS TRUE), '')`
 }
 
-// findOnRecord runs a statement that returns sightings and isReplicated.
+// findOnRecord runs a statement that returns sightings and isReplicated, and stores the latter in tx.Replicated.
 func findOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Sightings, error) {
 	const fingerprintAt, conditionAt, size = 16, 20, 21
 

@@ -7,9 +7,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It limits
-// lock_timeout to half of deadlock_timeout, so that a batch normally gives way before the server chooses another
-// transaction as a deadlock's victim.
+// setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It sets
+// lock_timeout to the milliseconds in the claim's CTE "requested", unless they are 0. It sets at most half of
+// deadlock_timeout, so that a batch normally gives way before the server chooses another transaction as a deadlock's
+// victim.
 const setLockTimeout = `COALESCE((SELECT set_config('lock_timeout',
 		least(lock_timeout, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)
 	FROM requested WHERE lock_timeout > 0), '0')`

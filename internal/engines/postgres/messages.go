@@ -53,7 +53,8 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 	return fresh, fresh.Add(keys)
 }
 
-// Unfinished tests whether the messages of events have to be stored again.
+// Unfinished tests whether the messages of events have to be stored again. That is so if an event has no stored
+// message, and either is unprocessed or still has outputs.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
 	return findOnRecord(ctx, tx, unfinished, keys)
 }
@@ -120,6 +121,9 @@ const (
 	// fetch needs MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins at
 	// clock_timestamp(), not at the start of the transaction: a worker that has stalled since then would rely on an
 	// expired lease.
+	//
+	// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. $8 is the
+	// time since that outage.
 	fetch = `WITH due AS MATERIALIZED (
 			SELECT key, due_at, seq FROM {payloads} WHERE queue = $1 AND due_at <= now()
 			AND (due_at, seq) > (timestamptz 'epoch' + $6::bigint * interval '1 microsecond', $7::bigint)
@@ -201,7 +205,8 @@ const (
 	lock  = `WITH owned AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE {owned} FOR UPDATE) SELECT {keys} FROM owned`
 )
 
-// Renew extends leases. A message that a transaction has locked still belongs to its owner.
+// Renew extends leases, and returns the keys whose tokens are still valid. It skips a message that a transaction has
+// locked, but returns that message's key too, because the message still belongs to its owner.
 func (e Engine) Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error) {
 	renewed, err := tx.Keys(ctx, renew, append(tokenList(tokens), d.Milliseconds())...)
 	if err != nil || len(renewed) == len(tokens) {
@@ -258,8 +263,9 @@ const release = `WITH known AS MATERIALIZED (
 	)
 	SELECT {keys} FROM released`
 
-// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its
-// outputs are not published, unless it is [queue.Undeliverable].
+// Release ends the leases of messages that are not done. If a message's event is already processed, only its outputs
+// remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
+// after any other outcome.
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
 		return []string{
@@ -283,6 +289,8 @@ func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server 
 	return store.Get[string](ctx, tx, lockOrder, numberList(locks)...)
 }
 
+// makeDue takes ordering keys and their bounds. A key's bound is a seq before which the key has only dead letters and
+// requeued messages, so lookups start there. A key's active message is the message that is due or leased.
 var makeDue = `WITH looked AS MATERIALIZED (
 		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
 	), made_due AS (
@@ -313,7 +321,8 @@ func numberList[N ~int | ~int64](numbers []N) []any {
 	return columnArrays(numbers, 1, func(n N) []string { return []string{strconv.FormatInt(int64(n), 10)} })
 }
 
-// MakeDue makes the first message of each ordering key due.
+// MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
+// it. It returns the keys' new bounds.
 func (Engine) MakeDue(
 	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64,
 ) (map[store.OrderingKey]int64, error) {
@@ -332,8 +341,8 @@ func (Engine) MakeDue(
 	}, makeDue, orderingKeyList(keys, bounds)...)
 }
 
-// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. A message keeps the rest
-// of its pause.
+// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. If a message's due_at is
+// in the future, that time moves to not_before, so that the message keeps the rest of its delay.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END

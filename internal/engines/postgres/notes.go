@@ -6,6 +6,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A note is a named text, such as a process's heartbeat; see [store.NoteStatements]. Notes have no table of their own,
+// and reuse three columns of the upkeep table: duty has the note's name, last_error has its text, and owner is all
+// zeros. Duties lists only the rows without an owner, so it skips notes.
+
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
@@ -14,7 +18,8 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 		columnArrays(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
 }
 
-// LockNote creates or locks a note. The transaction's lock timeout limits the wait.
+// LockNote creates or locks a note. A note's ends_at is always NULL, so the assignment only locks the row. The
+// transaction's lock timeout limits the wait.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	return tx.Run(ctx,
 		`INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')

@@ -50,7 +50,7 @@ func timeFromMicros(arg string) string {
 	return `(timestamptz 'epoch' + ` + arg + `::bigint * interval '1 microsecond')`
 }
 
-// Steps returns the results of an event's steps.
+// Steps returns the saved results of an event's external calls (see [store.Step]), oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
 	return store.Rows(ctx, tx, store.ScanStep,
 		`SELECT step, result FROM {steps} WHERE key = $1 ORDER BY made_at`, key.String())
@@ -148,6 +148,8 @@ var unprocessed = `WITH unfinished AS MATERIALIZED (
 	)
 	(` + unprocessedIn("found") + `) UNION ALL (` + unprocessedIn("{ledger}") + `)`
 
+// unprocessedIn returns one of the two branches of unprocessed. Only one branch yields rows: the branch for the CTE
+// "found" if plan.sorts is true, and otherwise the branch for the ledger.
 func unprocessedIn(table string) string {
 	return `SELECT (extract(epoch FROM l.received_at) * 1000000)::bigint, 0, l.key FROM ` + table + ` AS l
 		WHERE l.processed_at IS NULL AND (l.received_at, l.key) > (` + timeFromMicros("$1") + `, $2::uuid)
@@ -168,7 +170,8 @@ func (Engine) Search(
 		ids[0], ids[1], ids[2], lowest.String(), highest.String())
 }
 
-// attempted is true for a message that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message p that has had an attempt that counts. It is also true while p waits for a delay
+// after an attempt that did not count (see queue.Postponed).
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
 
 // Entries returns what is on record about events.
@@ -238,6 +241,7 @@ const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.lease
 		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean, delay_end timestamptz, cut boolean)
 	JOIN {ledger} AS l ON l.key = c.key WHERE l.key = ANY($2::uuid[]) GROUP BY l.consumer ORDER BY l.consumer`
 
+// countOf returns the part of stats that counts, in each queue, the messages p that meet the condition kind.
 func countOf(kind string) string {
 	const delayed = `(p.not_before IS NOT NULL)`
 

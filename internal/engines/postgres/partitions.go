@@ -22,8 +22,8 @@ import (
 // See https://www.postgresql.org/docs/current/sql-altertable.html and
 // https://www.postgresql.org/docs/current/explicit-locking.html.
 
-// lockTime limits statements that wait for a lock or hold it while others need it. In PostgreSQL, everybody queues
-// behind a transaction that waits for a lock.
+// lockWait limits a statement's wait for a lock, and lockTime limits a whole statement that holds a lock which others
+// need. Both are short, because in PostgreSQL everybody queues behind a transaction that waits for a lock.
 const (
 	lockWait = 50 * time.Millisecond
 	lockTime = 2 * lockWait
@@ -35,7 +35,8 @@ var (
 )
 
 const (
-	inRange     = `key >= '{from}' AND key < '{to}'`
+	inRange = `key >= '{from}' AND key < '{to}'`
+	// openDefault lets the default partition accept all events again; see MakePartitions for the constraint.
 	openDefault = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
 	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
 	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
@@ -364,8 +365,10 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	case len(missing) == 0:
 		return step{"open", store.Range{}, []string{openDefault}}, nil
 	case !strings.Contains(names, missing[0].Name) || (!validated && names < ranges[0].Name):
-		// The constraint is missing, or a dead process has left a constraint for other periods, which may have begun. A
-		// validated constraint is kept, because the remaining steps are quick.
+		// The constraint must be added or replaced in two cases. First, it is missing or does not cover the next
+		// partition. Second, it is not validated and begins before the first range (the names sort by time): a dead
+		// process has left it for periods that may have begun. A validated constraint is kept in the second case,
+		// because the remaining steps are quick.
 		names = ""
 		for _, r := range missing {
 			names += r.Name + " "

@@ -13,8 +13,9 @@ var _ store.Replicator = Engine{}
 // trip.
 const isReplicated = `current_setting('synchronous_standby_names') <> ''`
 
-// TouchRecord takes the weakest row lock. A commit waits for the standby only if its transaction has written to the
-// WAL. A row lock does that without creating a row version or blocking a handler, and logical decoding does not see it.
+// TouchRecord makes the transaction's commit wait for the standby, by taking the weakest lock on the event's row. A
+// commit waits only if its transaction has written to the WAL. A row lock writes to the WAL without creating a row
+// version or blocking a handler, and logical decoding does not see it.
 func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) error {
 	n, err := tx.Exec(ctx, `SELECT true FROM {ledger} WHERE key = $1 FOR KEY SHARE`, key.String())
 	if err == nil && n == 0 { // the record was purged, but the transaction's other events still need the wait
@@ -26,7 +27,8 @@ func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) e
 
 const touchAnyRecord = `SELECT true FROM {ledger} ORDER BY key DESC LIMIT 1 FOR KEY SHARE SKIP LOCKED`
 
-// AwaitStandby commits a row lock. The standby receives the WAL in order, so it then has every earlier commit.
+// AwaitStandby locks any record in a transaction of its own, whose commit waits for the standby. The standby receives
+// the WAL in order, so it then has every earlier commit.
 func (Engine) AwaitStandby(ctx context.Context, tx *store.Tx) error {
 	var replicated bool
 

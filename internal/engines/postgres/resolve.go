@@ -32,7 +32,7 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block makes dead letters block their ordering keys.
+// Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`,
@@ -61,14 +61,14 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 		UPDATE {ledger} SET processed_at = now() WHERE key = ANY($1::uuid[]) AND {unprocessed}`, keyList(keys))
 }
 
-// DeleteResults deletes outputs and steps.
+// DeleteResults deletes the events' outputs, and the saved results of their external calls (see [store.Step]).
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx,
 		`WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`,
 		keyList(keys))
 }
 
-// ReplaceMessage replaces the encoding of a message.
+// ReplaceMessage overwrites a stored message with data, which is an encoded message.
 func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	return tx.Run(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
 }

@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A spare is an unused savepoint that was set in advance or was not released. A handler's next own transaction uses it,
+// which saves a round trip. See [store.SpareKeeper].
+
 var _ store.SpareKeeper = Engine{}
 
 const (
@@ -33,8 +36,9 @@ func (Engine) ReleaseSpare() string { return releaseSpare }
 
 // execClaim runs an INSERT of one row. If the transaction wants a spare, pgx sets it in the same round trip.
 //
-// lib/pq has no pipeline. It could send both statements as text, but planning the claim for each event would cost the
-// server more than the round trip does. A wrapper around the driver expects to see each statement.
+// Two kinds of connections do without that. lib/pq has no pipeline; it could send both statements as text, but planning
+// the claim for each event would cost the server more than the round trip does. And a wrapper around the driver expects
+// to see each statement, so the inbox must not bypass it.
 func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (inserted int64, err error) {
 	wanted := tx.WantsSpare
 	tx.WantsSpare = false
@@ -56,7 +60,9 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	case err != nil: // the claim has failed, so there is no spare to keep
 	case inserted > 0:
 		tx.KeepSpare(true)
-	default: // another claim may follow, and IsClaimedBy recognises only rows written outside savepoints
+	default:
+		// Nothing was claimed, and another claim may follow. Release the spare before that claim, because IsClaimedBy
+		// recognises only rows that were written outside savepoints.
 		tx.PrecedeNextExec(releaseSpare)
 	}
 

@@ -26,7 +26,8 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 	return n == 1, err
 }
 
-// RecordPass keeps the last success and the last failure of a duty.
+// RecordPass records that a duty of the upkeep has succeeded, or has failed if failure is not empty. The duty's row
+// keeps both its last success and its last failure.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES ($1::text, CASE WHEN $2::text = '' THEN now() END, CASE WHEN $2::text <> '' THEN now() END, NULLIF($2::text, ''))
@@ -35,7 +36,8 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 		duty, failure)
 }
 
-// Duties returns the last success and failure of each duty, ordered by name.
+// Duties returns the last success and failure of each duty, ordered by name. It skips the rows with an owner, which are
+// not duties but leases, pauses and notes.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
 		`SELECT duty, (extract(epoch FROM succeeded_at) * 1000000)::bigint, (extract(epoch FROM failed_at) * 1000000)::bigint,
@@ -43,7 +45,7 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
-// its outputs wait.
+// its outputs wait to be published.
 func purgeable(before string) string {
 	return `l.processed_at < ` + timeFromMicros(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
@@ -95,7 +97,8 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 }
 
 // EmptyPartition truncates a partition if all its events may be forgotten. It first adds the newest pages to the BRIN
-// index, which finds recently processed events. Otherwise only VACUUM would add them.
+// index, which finds recently processed events. Otherwise only VACUUM would add them. Finally it deletes the events'
+// outputs, even if the partition was already empty.
 func (Engine) EmptyPartition(
 	ctx context.Context, run store.Run, p store.Partition, before store.Time,
 ) (emptied bool, err error) {
@@ -130,8 +133,9 @@ func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partitio
 	return err
 }
 
-// isForgettable reports whether all events of a partition were processed before the cutoff: a backlog of old events
-// that was processed today must stay on record.
+// isForgettable reports whether all events of a partition were processed before the cutoff, and none has a stored
+// message or outputs that wait to be published. The age of the partition does not suffice: a backlog of old events that
+// was processed today must stay on record.
 func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
 	keeps, err := askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
 		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)

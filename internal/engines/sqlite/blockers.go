@@ -11,7 +11,8 @@ import (
 
 var _ store.WaitLimiter = Engine{}
 
-// LimitWait lowers busy_timeout, because the end of a context does not interrupt that wait.
+// LimitWait shortens the connection's wait for the write lock by lowering busy_timeout. A context cannot limit that
+// wait, because its end does not interrupt SQLite.
 func (Engine) LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration) (restore func()) {
 	set := func(milliseconds int64) {
 		_, _ = conn.ExecContext(context.WithoutCancel(ctx), fmt.Sprintf(`PRAGMA busy_timeout = %d`, milliseconds))

@@ -9,6 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file implements [store.DeprecatedStatements], which the deprecated options need. LimitLockWait must stay even
+// without these options, because [Engine.ProbeWrites] calls it too.
+
 // LimitLockWait sets the connection's busy_timeout for fn.
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
 	previous, err := busyTimeout(ctx, tx)
@@ -26,7 +29,8 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 	return errors.Join(err, restoreErr)
 }
 
-// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+// DeleteSteps deletes an event's rows of the steps table whose names match a LIKE pattern. The deprecated count of
+// attempts is stored in such rows; see store/queue/deprecated.go.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
 	return tx.Run(ctx, `DELETE FROM {steps} WHERE key = ?1 AND step LIKE ?2`, key[:], pattern)
 }

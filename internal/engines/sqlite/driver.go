@@ -87,8 +87,8 @@ func (Engine) ClassifyError(err error) store.Meaning {
 func (Engine) Interrupter(any) io.Closer { return nil }
 
 // refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by
-// itself if the context of a write ends while it runs. The handler's later writes would then be committed at once, at
-// each delivery.
+// itself if the context of a write ends while the write runs. Without this refusal, each later write of the handler
+// would be committed at once and without the claim, and so would repeat at each delivery.
 func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
 	switch store.PackageOf(driverConn) {
 	case modernc:

@@ -78,10 +78,12 @@ func (Engine) OneWriter() bool { return true }
 // defaultBusyTimeout, in milliseconds, is also the default of mattn/go-sqlite3 and Python's sqlite3 module.
 const defaultBusyTimeout = 5000
 
-// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer.
-// SQLite waits only if a transaction begins with a write. A transaction that has read first fails at once if there is
-// another writer, which under load is always the case. So the inbox's own writing transactions begin with an empty
-// DELETE.
+// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer. In a
+// handler's transaction, it also refuses commits that do not come from the inbox; see refuseCommits.
+//
+// Even with a busy_timeout, SQLite waits only if a transaction begins with a write. A transaction that has read first
+// fails at once if there is another writer, which under load is always the case. So the inbox's own writing
+// transactions begin with an empty DELETE.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	isHandlerTx := l == nil
 	if isHandlerTx {
@@ -112,7 +114,8 @@ func busyTimeout(ctx context.Context, tx *store.Tx) (milliseconds int64, err err
 	return store.Get[int64](ctx, tx, `PRAGMA busy_timeout`)
 }
 
-// setBusyTimeout uses the connection, because the transaction is over when its context has ended.
+// setBusyTimeout sends its statement on the connection instead of the transaction, so that it can still restore a
+// timeout after the end of the transaction's context has closed the transaction.
 func setBusyTimeout(ctx context.Context, tx *store.Tx, milliseconds int64) error {
 	_, err := tx.Conn.ExecContext(ctx, fmt.Sprintf(`PRAGMA busy_timeout = %d`, milliseconds))
 

@@ -16,8 +16,8 @@ const (
 	storeManyFingerprints = `REPLACE INTO {fingerprints} (key, fingerprint) SELECT unhex({0}), {1} FROM json_each(?1) AS r`
 )
 
-// storeFingerprints stores the fingerprints of the events that were just recorded. A trigger deletes them with the
-// records.
+// storeFingerprints stores the fingerprints (checksums of the payloads) of the events in fresh, which were just
+// recorded. It skips a fingerprint of 0, which means unknown. A trigger deletes fingerprints with their records.
 func storeFingerprints(ctx context.Context, tx *store.Tx, events []store.Event, fresh store.Keys) (err error) {
 	events = slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool {
 		return !fresh[e.Key] || e.Fingerprint == 0

@@ -6,6 +6,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks the
+// key. A new message of a held key must not be claimed, because it would overtake the stored messages.
+
 // isFree returns an SQL condition that is true if the ordering key is not held.
 func isFree(key string) string {
 	return `NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND p.dead_at IS NULL)

@@ -19,7 +19,7 @@ const (
 		ON CONFLICT (key) DO NOTHING RETURNING key, processed_at || ''`
 )
 
-// Claim records an event as processed, unless it is on record.
+// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	c := columns(e)
 	statement := claimOne
@@ -37,7 +37,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	return true, storeFingerprints(ctx, tx, []store.Event{e}, store.Keys{e.Key: true})
 }
 
-// ClaimBatch records events as processed, unless they are on record.
+// ClaimBatch records events as processed, except those that are on record or whose ordering keys are held.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	statement := claimMany
 	row := columns
@@ -46,7 +46,8 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 		row = columnsWithOrderingKey
 	}
 
-	// An earlier ClaimLeased may have set the stamp.
+	// All claims of a transaction need the same processed_at, by which Unclaim recognises them. So pass tx.Stamp, which
+	// an earlier ClaimLeased may have set.
 	fresh, err := runClaim(ctx, tx, statement, list(events, row), tx.Stamp)
 	if err != nil {
 		return nil, err
@@ -65,8 +66,8 @@ func columns(e store.Event) []string {
 	}
 }
 
-// runClaim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows
-// were written.
+// runClaim runs a statement that returns the claimed keys and their processed_at. It keeps that time in tx.Stamp, where
+// it identifies the rows of this transaction.
 func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
 	return store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, claimed *bool) error {
 		*claimed = true
@@ -95,7 +96,7 @@ const isProcessed = `SELECT processed_at IS NOT NULL FROM {ledger} WHERE key = ?
 
 // IsOpen checks that the claim still stands by reading the event's row. In a batch it also tries BEGIN, which succeeds
 // only if the transaction has ended. Without that test, the next handler would write outside the transaction. A single
-// event needs no test, because its commit would fail.
+// event does not need the BEGIN: no handler follows, and the commit of an ended transaction would fail.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
 	processed, err := store.Get[bool](ctx, tx, isProcessed, claimed[:])
 	if err != nil || !processed || !tx.Batch {

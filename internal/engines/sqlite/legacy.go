@@ -9,6 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file converts tables of the legacy format; see [schema.Converter]. A key below 0x80 begins with a time in
+// milliseconds. The current format accepts only plausible times, from 2004 to 2109, whose keys begin with 0x01 to 0x03.
+
 var (
 	_ schema.Converter    = Engine{}
 	_ store.LegacyRecords = Engine{}
@@ -55,7 +58,8 @@ SELECT json_extract(json_quote(name), '%s')
 FROM pragma_table_info('%s', '%s') WHERE name = 'lane'`, text, t.Side("payloads").Name, t.Ledger.Schema)
 }
 
-// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores.
+// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores. Either the
+// time is implausible, or the id is a number of 26 digits, which only looks like a ULID.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent,
 		`SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'

@@ -21,6 +21,7 @@ func tokenList(tokens []store.Token) any {
 }
 
 const (
+	// Without WHERE true, SQLite would parse the ON of ON CONFLICT as part of a join.
 	storeEvents = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type)
 		SELECT unhex({0}), {1}, {2}, {3}, {4} FROM json_each(?1) AS r WHERE true ON CONFLICT (key) DO NOTHING RETURNING key`
 	unfinished = `SELECT l.key, ` + fingerprint + `, NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
@@ -38,7 +39,8 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 	return fresh, storeFingerprints(ctx, tx, events, fresh)
 }
 
-// Unfinished tests whether the messages of events have to be stored again.
+// Unfinished tests whether the messages of events have to be stored again. That is so if an event has no stored
+// message, and either is unprocessed or still has outputs.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
@@ -51,8 +53,8 @@ const storeMessages = `INSERT INTO {payloads} (key, queue, ordering_key, due_at,
 		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
 	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
 
-// StoreMessages stores the messages of a queue. It returns 0 for the last seq, because this engine uses no bounds for
-// ordering keys.
+// StoreMessages stores the messages of a queue. It returns 0 instead of the highest seq. Package queue uses that number
+// only to shorten lookups by ordering key (see its type bounds), which SQLite does not need.
 func (Engine) StoreMessages(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
 ) (int64, error) {
@@ -84,6 +86,8 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 // MaxMessageSize returns 0: a value may have 1 GB.
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
+// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. ?6 is the time
+// since that outage.
 const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
 		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
 		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
@@ -94,7 +98,8 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
-// Fetch leases messages that are due. It needs no cursors: an index has no entries of deleted rows.
+// Fetch leases messages that are due. It ignores the cursor, which lets other engines skip the index entries of deleted
+// rows: SQLite's indexes have no such entries.
 func (Engine) Fetch(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, _ queue.Cursor, limit int,
 ) (f queue.Fetched, err error) {
@@ -176,8 +181,9 @@ const (
 		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
 )
 
-// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its
-// outputs are not published, unless it is [queue.Undeliverable].
+// Release ends the leases of messages that are not done. If a message's event is already processed, only its outputs
+// remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
+// after any other outcome.
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, list(completions, func(c queue.Completion) []string {
 		return []string{
@@ -191,7 +197,7 @@ func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Com
 	}))
 }
 
-// LockOrder does nothing: there is one writer.
+// LockOrder does nothing. SQLite has only one writer, so a writing transaction already excludes all others.
 func (Engine) LockOrder(context.Context, *store.Tx, []int) (string, error) { return "", nil }
 
 const makeDue = `UPDATE {payloads} SET due_at = max({now}, COALESCE(not_before, 0)) WHERE key IN (
@@ -205,15 +211,16 @@ func orderingKeyList(keys []store.OrderingKey) any {
 	return list(keys, func(k store.OrderingKey) []string { return []string{strconv.FormatInt(int64(k), 10)} })
 }
 
-// MakeDue makes the first message of each ordering key due.
+// MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
+// it.
 func (Engine) MakeDue(
 	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64,
 ) (map[store.OrderingKey]int64, error) {
 	return nil, tx.Run(ctx, makeDue, orderingKeyList(keys))
 }
 
-// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. A message keeps the rest
-// of its pause.
+// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. If a message's due_at is
+// in the future, that time moves to not_before, so that the message keeps the rest of its delay.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END

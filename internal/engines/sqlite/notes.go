@@ -6,7 +6,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// WriteNotes creates or replaces notes.
+// A note is a named text, such as a process's heartbeat; see [store.NoteStatements]. Notes have no table of their own,
+// and reuse three columns of the upkeep table: duty has the note's name, last_error has its text, and owner is all
+// zeros. Duties lists only the rows without an owner, so it skips notes.
+
+// WriteNotes creates or replaces notes. {0} and {1} are the name and the text of each note in the list. Without WHERE
+// true, SQLite would parse the ON of ON CONFLICT as part of a join.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
 	return tx.Run(ctx,
 		`INSERT INTO {upkeep} (duty, owner, last_error) SELECT {0}, zeroblob(16), {1} FROM json_each(?1) AS r WHERE true
@@ -14,7 +19,7 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 		list(notes, func(n store.Note) []string { return []string{n.Name, n.Text} }))
 }
 
-// LockNote locks nothing: there is one writer.
+// LockNote does nothing. SQLite has only one writer, so a writing transaction already excludes all others.
 func (Engine) LockNote(context.Context, *store.Tx, string) error { return nil }
 
 // Notes returns the notes whose names begin with prefix. The upkeep table that it reads is small.

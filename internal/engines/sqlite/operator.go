@@ -11,6 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements of [operator.Statements], and those of [store.Upkeep] from Clock to PurgeSteps.
+
 // OrderingKeys returns the ordering keys of stored messages.
 func (Engine) OrderingKeys(
 	ctx context.Context, tx *store.Tx, keys []identity.Key,
@@ -39,7 +41,7 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 	return gone, finishEvents(ctx, tx, gone, nil)
 }
 
-// Steps returns the results of an event's steps.
+// Steps returns the saved results of an event's external calls (see [store.Step]), oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
 	return store.Rows(ctx, tx, store.ScanStep,
 		`SELECT step, result FROM {steps} WHERE key = ?1 ORDER BY made_at`, key[:])
@@ -134,7 +136,8 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
 
-// attempted is true for a message that has failed, or that pauses after an attempt that did not count.
+// attempted is true for a message p that has had an attempt that counts. It is also true while p waits for a delay
+// after an attempt that did not count (see queue.Postponed).
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
@@ -196,7 +199,8 @@ func keyAt(t store.Time) []byte {
 	return key[:]
 }
 
-// Stats reads all unfinished messages. A delayed message ages from the end of its delay.
+// Stats counts unfinished messages and dead letters by consumer. It ignores the limits, and reads all of them. A
+// delayed message ages from the end of its delay.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []operator.ConsumerStats, err error) {
 	return store.Rows(ctx, tx, operator.ScanConsumer,
 		`SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
@@ -232,7 +236,8 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 	return n == 1, err
 }
 
-// RecordPass keeps the last success and the last failure of a duty.
+// RecordPass records that a duty of the upkeep has succeeded, or has failed if failure is not empty. The duty's row
+// keeps both its last success and its last failure.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES (?1, CASE WHEN ?2 = '' THEN {now} END, CASE WHEN ?2 <> '' THEN {now} END, NULLIF(?2, ''))
@@ -241,14 +246,15 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 		duty, failure)
 }
 
-// Duties returns the last success and failure of each duty, ordered by name.
+// Duties returns the last success and failure of each duty, ordered by name. It skips the rows with an owner, which are
+// not duties but leases, pauses and notes.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
 		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
-// its outputs wait.
+// its outputs wait to be published.
 const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
 	AND (SELECT w.waits_since FROM {waiting} AS w WHERE w.key = l.key) IS NULL`
 

@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A row of outputs "waits" while its messages are not known to be published; waits_since is set then. Its stamp tells
+// the outputs of one commit from those of another. See [store.OutputStatements].
+
 // The table {waiting} has further columns for {outputs}. A trigger deletes a row of {waiting} together with its
 // outputs.
 const (
@@ -29,7 +32,7 @@ func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, 
 // stampOfOutputs is the stamp of a row o.
 const stampOfOutputs = `COALESCE((SELECT w.stamp FROM {waiting} AS w WHERE w.key = o.key), 0)`
 
-// ReplaceOutputs changes a row that still has its stamp.
+// ReplaceOutputs changes an event's row of outputs, if the row still has the stamp of o.
 func (Engine) ReplaceOutputs(
 	ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs, lastError string,
 ) error {

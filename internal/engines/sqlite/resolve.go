@@ -31,7 +31,7 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block makes dead letters block their ordering keys.
+// Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`,
 		keyList(keys))
@@ -53,12 +53,12 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
 }
 
-// DeleteResults deletes outputs and steps.
+// DeleteResults deletes the events' outputs, and the saved results of their external calls (see [store.Step]).
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.ExecEach(ctx, []string{deletePublished, `DELETE FROM {steps} WHERE key {in_list}`}, keyList(keys))
 }
 
-// ReplaceMessage replaces the encoding of a message.
+// ReplaceMessage overwrites a stored message with data, which is an encoded message.
 func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	return tx.Run(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
 }
@@ -74,7 +74,8 @@ func (Engine) ScanDeadLetters(
 		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
 }
 
-// KeepSteps keeps steps of several events.
+// KeepSteps saves steps of several events, and skips the steps that exist. Without WHERE true, SQLite would parse the
+// ON of ON CONFLICT as part of a join.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
 	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result, made_at)
 		SELECT unhex({0}), {1}, unhex({2}), {now} FROM json_each(?1) AS r WHERE true ON CONFLICT (key, step) DO NOTHING`,
