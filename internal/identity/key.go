@@ -76,7 +76,7 @@ func (k Key) String() string { return uuid.UUID(k).String() }
 func KeyRange(id string) (lowest, highest Key) {
 	highest = LastKey
 
-	if key := KeyOf(Event{ID: id}); key[0] < FirstUntimed[0] {
+	if key := KeyOf(Event{ID: id}); key.hasTime() {
 		copy(lowest[:6], key[:6])
 		copy(highest[:6], key[:6])
 	}
@@ -99,9 +99,11 @@ var FirstUntimed = Key{0x80}
 // LastKey is the highest key.
 var LastKey = Key{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
+func (k Key) hasTime() bool { return k[0] < FirstUntimed[0] }
+
 // Time returns the time in the key, or the zero time if it has none.
 func (k Key) Time() time.Time {
-	if k[0] >= FirstUntimed[0] {
+	if !k.hasTime() {
 		return time.Time{}
 	}
 

@@ -141,6 +141,9 @@ type Outputs struct {
 // IsEmpty reports whether there are no messages.
 func (o Outputs) IsEmpty() bool { return len(o.Returned) == 0 && len(o.Kept) == 0 }
 
+// HasStamp reports whether Stamp is set. It is not set in outputs that an earlier version has stored.
+func (o Outputs) HasStamp() bool { return o.Stamp != 0 }
+
 // Publication is one call of Publish on an inbox.Publisher.
 type Publication struct {
 	Publisher, Topic string
@@ -160,7 +163,7 @@ var errOutputsVersion = errors.New("outputs were written by a newer version of t
 // which every version reads. The stamp and its fields come last, where earlier versions ignore them.
 func AppendOutputs(b []byte, o Outputs) []byte {
 	b = appendOutputMessages(b, o)
-	if o.Stamp == 0 {
+	if !o.HasStamp() {
 		return b
 	}
 

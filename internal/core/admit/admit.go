@@ -48,7 +48,9 @@ func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
 		Scheduler: a.Scheduler, Claimer: a.Claimer, Ticket: ordering.Unordered,
 	}
 
-	if position := attempt.From(c.Context); position.Origin(isAny) != nil {
+	position := attempt.From(c.Context)
+	comesFromAttempt := position.Origin(isAny) != nil
+	if comesFromAttempt {
 		return a.admitRelated(c, position)
 	}
 

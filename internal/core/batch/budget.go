@@ -46,7 +46,9 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 		c.quiet = 0
 	}
 
-	if c.quiet >= quietTransactions && c.inUse == held {
+	reserveIsUnused := c.quiet >= quietTransactions
+	othersHoldNothing := c.inUse == held
+	if reserveIsUnused && othersHoldNothing {
 		spare = max(0, reserve-1)
 	}
 

@@ -236,6 +236,8 @@ func (s *scheduler) advance(now time.Time) {
 func (s *scheduler) endPeriod() {
 	s.sizer.relax(s.period.batches > 0)
 
+	isFirstPeriod := s.periodStart == 0
+
 	switch {
 	case s.active != s.incumbent: // the challenger's trial is over
 		s.records[s.active].rate = s.period.rate()
@@ -245,7 +247,7 @@ func (s *scheduler) endPeriod() {
 		s.adopt(s.judgeTrial())
 	// Switch without a trial if the incumbent no longer suits the load, or if the first period shows calls over a
 	// network.
-	case !s.isPromising(s.incumbent), s.periodStart == 0 && s.sizer.fastestCall > localCall.Seconds():
+	case !s.isPromising(s.incumbent), isFirstPeriod && s.sizer.fastestCall > localCall.Seconds():
 		s.adopt(wide)
 	default:
 		s.startDueTrial()

@@ -173,7 +173,7 @@ func (o *observer) inspect() Parts {
 		s.parts &^= PoolWrite // the broker's publisher may use SQL, as watermill-sql does
 	}
 
-	if s.underRun {
+	if s.underObserve {
 		o.note(s.parts)
 	}
 
@@ -194,7 +194,7 @@ func (o *observer) onRetry(step func(level int) error) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	if o.returned || !s.underRun { // an in-memory Pub/Sub has passed the context on to another handler
+	if o.returned || !s.underObserve { // an in-memory Pub/Sub has passed the context on to another handler
 		return true
 	}
 

@@ -83,7 +83,8 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 
 // timesOutInOutage reports whether a Timeout among the middlewares outside would fail msg during a database outage.
 func timesOutInOutage(msg *message.Message, outside stack) bool {
-	if !outside.parts.Has(Timeout) || outside.underRun { // if nested, Timeout is inside the outer handler's inbox
+	isNested := outside.underObserve // the Timeout is then inside the outer handler's inbox
+	if !outside.parts.Has(Timeout) || isNested {
 		return false
 	}
 

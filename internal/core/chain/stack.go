@@ -119,12 +119,12 @@ func partAt(pc uintptr) Parts {
 
 // stack describes the current goroutine's frames up to the nearest boundary.
 type stack struct {
-	parts       Parts
-	retryFrames int
-	underRun    bool // observe is on the stack; false on a goroutine that the handler has started
+	parts        Parts
+	retryFrames  int
+	underObserve bool // observe is on the stack; false on a goroutine that the handler has started
 }
 
-func (s stack) isPoisoning() bool { return s.underRun && s.parts.Has(poisoning) }
+func (s stack) isPoisoning() bool { return s.underObserve && s.parts.Has(poisoning) }
 
 func readStack() (s stack) {
 	var (
@@ -135,7 +135,7 @@ func readStack() (s stack) {
 	for _, pc := range pcs[:runtime.Callers(2, pcs[:])] {
 		part := partAt(pc)
 		if part == boundary {
-			s.underRun = true
+			s.underObserve = true
 
 			break
 		}

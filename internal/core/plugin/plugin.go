@@ -53,7 +53,9 @@ func (rs *Routers) HaveStopped() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 
-	return rs.running != nil && len(rs.running) == 0
+	haveRun := rs.running != nil // startWork creates the map for the first router
+
+	return haveRun && len(rs.running) == 0
 }
 
 // Handlers returns the names of the running handlers, and for each handler whether it has had a message.

@@ -56,6 +56,10 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	return nil
 }
 
+// hasChosenIsolation reports whether the inbox has chosen the transaction's isolation level. Otherwise the level is the
+// user's configured level or the server's default.
+func (t *Transaction) hasChosenIsolation() bool { return t.isolation != sql.LevelDefault }
+
 // learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
 // to reads, so a handler that needs gap locks keeps its batches unless it also reads. Outside a batch, the server's
 // default level may be enough for such a handler.
@@ -81,8 +85,8 @@ func (t *Transaction) learnForBatches() {
 	case !t.Store.Batch: // the findings below concern only batches
 	// Either the configured level has proved unfit for the batch, or the batch would need SERIALIZABLE for a handler
 	// that reads.
-	case t.isolation == sql.LevelDefault && t.Session.NeededIsolation() != sql.LevelDefault,
-		t.isolation != sql.LevelDefault && hasRead && c.consumer.needsGapLocks.Load():
+	case !t.hasChosenIsolation() && t.Session.NeededIsolation() != sql.LevelDefault,
+		t.hasChosenIsolation() && hasRead && c.consumer.needsGapLocks.Load():
 		wasKnown := c.consumer.avoidsBatches.Swap(true)
 		if !wasKnown {
 			logger.Info("Inbox now runs a handler without batches, "+

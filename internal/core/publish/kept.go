@@ -104,7 +104,8 @@ func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) [
 	copies := Copy(messages)
 
 	for _, msg := range copies {
-		if msg.Context() == context.Background() {
+		hasNoContext := msg.Context() == context.Background() // true of each message that was read from the database
+		if hasNoContext {
 			msg.SetContext(ctx)
 		}
 

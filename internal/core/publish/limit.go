@@ -18,7 +18,8 @@ func CancelAfter(limit time.Duration, messages []*message.Message) (stop func() 
 	var cancels []context.CancelCauseFunc
 
 	for _, msg := range messages {
-		if msg.Context().Done() == nil { // otherwise the user has given a returned message a context of its own
+		canAlreadyEnd := msg.Context().Done() != nil
+		if !canAlreadyEnd {
 			ctx, cancel := context.WithCancelCause(msg.Context())
 			msg.SetContext(ctx)
 			cancels = append(cancels, cancel)

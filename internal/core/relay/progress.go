@@ -237,14 +237,15 @@ func (p *progress) noteResult(result publish.Result) {
 
 	p.noteFailure(identity.LastError(result.Err), true)
 
-	canRepeatCall := result.Publisher != "" &&
+	isInboxPublisher := result.Publisher != "" // a publisher from publish.Watch has no name
+	canRepeatCall := isInboxPublisher &&
 		slices.Equal(message.Messages(result.Messages).IDs(), message.Messages(p.left.Returned).IDs())
 	if !canRepeatCall {
 		return
 	}
 
 	switch {
-	case errors.Is(result.Err, publish.ErrRefused) && p.left.Stamp != 0 && p.turn == nil:
+	case errors.Is(result.Err, publish.ErrRefused) && p.left.HasStamp() && p.turn == nil:
 		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take
 		// the event.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)

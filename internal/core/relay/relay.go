@@ -66,7 +66,7 @@ func Row(o wire.Outputs) store.Outputs {
 	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
 	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
 
-	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.Stamp != 0}
+	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.HasStamp()}
 }
 
 // Delivery is an occasion to publish the outputs of a committed event.

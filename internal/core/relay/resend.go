@@ -64,12 +64,12 @@ func (r *Relay) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case err := <-done:
-			isPublishers := errors.Is(err, publish.ErrUnpublished) // the upkeep reports the database's failures
-			if isPublishers && !failing && ctx.Err() == nil {
+			publisherFailed := errors.Is(err, publish.ErrUnpublished) // the upkeep reports the database's failures
+			if publisherFailed && !failing && ctx.Err() == nil {
 				advice.ResendFailed.Log(r.DB.Settings.Logger, err, r.logFields())
 			}
 
-			failing = isPublishers
+			failing = publisherFailed
 		}
 	}
 }

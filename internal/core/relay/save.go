@@ -213,7 +213,7 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 func rowsOf(finished []change) (rows []store.OutputsID) {
 	for _, c := range finished {
 		rows = append(rows, store.OutputsID{Key: c.event.Key, Stamp: c.left.Stamp})
-		if c.event.Former != nil && c.left.Stamp != 0 {
+		if c.event.Former != nil && c.left.HasStamp() {
 			rows = append(rows, store.OutputsID{Key: c.event.Former.Key, Stamp: c.left.Stamp})
 		}
 	}

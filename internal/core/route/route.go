@@ -40,7 +40,8 @@ func (r *Statements) Route(ctx context.Context) (join.Route, error) {
 		return r.routeAt(own, innermost)
 	}
 
-	if !detached && innermost.Call != nil && innermost.Attempt.DB.Pool.DB == r.Pool {
+	inOtherInboxOnSamePool := !detached && innermost.Call != nil && innermost.Attempt.DB.Pool.DB == r.Pool
+	if inOtherInboxOnSamePool {
 		return join.Route{OnWrite: r.warnOfWrite(advice.WriteInOtherInbox, innermost.Attempt)}, nil
 	}
 

@@ -68,7 +68,9 @@ func findInHeaders(headers map[string]header) Match {
 		Format: "CloudEvents", ID: cloudEventsHeader(headers, "id"),
 		Source: cloudEventsHeader(headers, "source"), Type: cloudEventsHeader(headers, "type"),
 	}
-	if m.ID != "" && headers["eventid"].name != "event_id" {
+
+	hasExactEventID := headers["eventid"].name == "event_id" // this spelling has precedence over CloudEvents, see Find
+	if m.ID != "" && !hasExactEventID {
 		return m
 	}
 
