@@ -37,8 +37,10 @@ var durabilityQueries = []store.RiskQuery{
 	},
 	{
 		Name: "storage-engine",
-		Query: `SELECT t.TABLE_NAME FROM information_schema.TABLES AS t JOIN information_schema.ENGINES AS e ON e.ENGINE = t.ENGINE
-			WHERE t.TABLE_SCHEMA = DATABASE() AND t.TABLE_TYPE = 'BASE TABLE' AND e.TRANSACTIONS = 'NO' ORDER BY t.TABLE_NAME`,
+		Query: `SELECT t.TABLE_NAME
+			FROM information_schema.TABLES AS t JOIN information_schema.ENGINES AS e ON e.ENGINE = t.ENGINE
+			WHERE t.TABLE_SCHEMA = DATABASE() AND t.TABLE_TYPE = 'BASE TABLE' AND e.TRANSACTIONS = 'NO'
+			ORDER BY t.TABLE_NAME`,
 		Problem: "a rollback does not undo writes to these tables, so a retry repeats the writes: %s",
 		Fix:     "run ALTER TABLE ... ENGINE = InnoDB for each table that handlers write to",
 	},
@@ -52,8 +54,10 @@ func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 // message has been due for longer than age. It reads all messages that have a due_at.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
+		`SELECT (SELECT p.key FROM {payloads} AS p
+			WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
 		FROM (SELECT queue FROM {payloads} WHERE due_at IS NOT NULL GROUP BY queue
-			HAVING MIN(due_at) < {now} - INTERVAL ? MICROSECOND AND MAX(owner IS NOT NULL AND due_at > {now}) = 0) AS q`,
+			HAVING MIN(due_at) < {now} - INTERVAL ? MICROSECOND
+				AND MAX(owner IS NOT NULL AND due_at > {now}) = 0) AS q`,
 		age.Microseconds())
 }

@@ -16,10 +16,14 @@ import (
 // other errors.
 const (
 	// claimOne waits if the row exists but is not committed yet.
-	claimOne = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
+	claimOne = `INSERT INTO {ledger}
+			("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
 		VALUES (?, ?, ?, ?, ?, ?, {now}, ?[[, ?]])`
-	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
-		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]] FROM {events}`
+	claimMany = `INSERT INTO {ledger}
+			("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
+		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now},
+			CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]]
+		FROM {events}`
 	// recorded is a locking read, so it sees current rows even at REPEATABLE READ.
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
@@ -138,10 +142,13 @@ func stamp(tx *store.Tx) string {
 
 const (
 	// Setting p.owner to itself locks the message's row.
-	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
+	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
+		SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
-	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key WHERE l.processed_at IS NULL FOR UPDATE`
-	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = {now}, l.batch = ?`
+	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
+		WHERE l.processed_at IS NULL FOR UPDATE`
+	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+		SET l.processed_at = {now}, l.batch = ?`
 )
 
 // ClaimLeased records events as processed if their messages are still leased with these tokens.
@@ -180,7 +187,8 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	}
 
 	return tx.Run(ctx, `UPDATE {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`,
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+		SET l.processed_at = NULL WHERE l.batch = ?`,
 		sortedKeyList(found), stamp)
 }
 
@@ -192,8 +200,10 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return tx.Sightings(ctx, processed, keyList(keys))
 }
 
-const duplicates = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
-	FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.processed_at IS NOT NULL`
+const duplicates = `SELECT l.key, COALESCE(l.fingerprint, 0),
+		(SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
+	FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+	WHERE l.processed_at IS NOT NULL`
 
 // Duplicates returns the records of processed events.
 func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
@@ -202,7 +212,9 @@ func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key)
 
 const (
 	known  = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL FROM {ledger} AS l WHERE l.key = ?`
-	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key) FROM {ledger} AS l WHERE l.key = ?`
+	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0),
+			(SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
+		FROM {ledger} AS l WHERE l.key = ?`
 )
 
 // Record reads the ledger and the outputs in one statement. It is the transaction's first read, so it sees the commit
@@ -215,7 +227,8 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return tx.Record(ctx, known, key[:])
 }
 
-const deleteMessages = `DELETE p FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
+const deleteMessages = `DELETE p FROM {keys}
+	STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
 
 // DeleteMessages deletes stored messages.
 func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {

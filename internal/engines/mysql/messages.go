@@ -22,7 +22,8 @@ const (
 
 	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint[[, shard_key]])
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint[[, UNHEX(r.shard_key)]] FROM {events}`
-	unfinished = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+	unfinished = `SELECT l.key, COALESCE(l.fingerprint, 0),
+			(SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key) IS NOT NULL)
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 )
@@ -52,15 +53,20 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 
 // storeMessages cuts the messages out of one binary argument, and takes the other columns from a list, whose rows are
 // in order. It needs CONVERT: with CAST, MariaDB would count the argument's characters instead of its bytes.
-const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message[[, shard_key]])
+const storeMessages = `INSERT INTO {payloads}
+		("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before,
+		message[[, shard_key]])
 	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
-		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
+		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND
+			WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
 		CASE WHEN r.leased THEN CAST(? AS BINARY(16)) END, CASE WHEN r.leased THEN CAST(? AS SIGNED) END, r.leased,
 		CASE WHEN r.refused <> '' THEN {now} END, r.refused <> '', NULLIF(r.refused, ''),
-		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END, SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
+		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END,
+		SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
 		[[, (SELECT l.shard_key FROM {ledger} AS l WHERE l.key = UNHEX(r.k))]]
-	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]', delay BIGINT PATH '$[3]',
-		refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]', start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
+	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]',
+		delay BIGINT PATH '$[3]', refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]',
+		start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
 	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
 
 // maxStatementBytes is how much one statement stores, except for a single message that is larger: the server refuses
@@ -169,13 +175,15 @@ var (
 	// index entry of each recent lease on its way. findDue reads p.key, a column outside the index, which makes InnoDB
 	// check the range itself.
 	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
-		WHERE p.queue = ? AND p.due_at <= {now} AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
+		WHERE p.queue = ? AND p.due_at <= {now}
+			AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
 	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
 			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
 			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
 			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
-			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false), ` + micros("p.due_at") + `, ` + micros("{now}") + `
+			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false),
+			` + micros("p.due_at") + `, ` + micros("{now}") + `
 		FROM {rows} WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
 )
 
@@ -242,7 +250,8 @@ func (e Engine) Fetch(
 	return f, err
 }
 
-const due = `SELECT UNHEX(r.k) FROM {keys} WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
+const due = `SELECT UNHEX(r.k) FROM {keys}
+	WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
 
 // Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
@@ -254,7 +263,8 @@ const (
 	lockOwned = owned + ` FOR UPDATE`
 	lockFree  = lockOwned + ` SKIP LOCKED`
 	renew     = `UPDATE {keys}
-		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.due_at = {now} + INTERVAL ? MICROSECOND`
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
 // Renew extends leases, and returns the keys whose tokens are still valid. It skips a message that a transaction has
@@ -298,7 +308,8 @@ func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (s
 
 const (
 	recordFinished = `UPDATE {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = {now} WHERE l.processed_at IS NULL`
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+		SET l.processed_at = {now} WHERE l.processed_at IS NULL`
 	deletePublished = `DELETE o FROM {keys} STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON o.key = UNHEX(r.k)`
 )
 
@@ -322,12 +333,15 @@ func (e Engine) Finish(
 // If a message's event is already processed, only its outputs remain to be published. Such a message becomes a dead
 // letter if its outcome is [queue.Undeliverable], and is retried after any other outcome.
 const (
-	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
+	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
+		WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
 	// MySQL assigns columns from left to right, so release reads no column after it has set it, and sets due_at last.
 	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
 		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
-		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END, p.rejected = ` + outcome + ` = 'rejected',
-		p.last_error = COALESCE(NULLIF(r.error, ''), p.last_error, CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END),
+		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
+		p.rejected = ` + outcome + ` = 'rejected',
+		p.last_error = COALESCE(NULLIF(r.error, ''), p.last_error,
+			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END),
 		p.due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + INTERVAL r.delay MICROSECOND
 			WHEN ` + outcome + ` = 'returned' THEN LEAST({now}, COALESCE(l.received_at, {now})) END`
 )

@@ -18,7 +18,8 @@ func (Engine) OrderingKeys(
 ) (order []store.OrderingKey, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
 		`SELECT DISTINCT p.ordering_key FROM {keys}
-			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`,
+			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+			WHERE p.ordering_key IS NOT NULL`,
 		keyList(keys))
 }
 
@@ -27,7 +28,8 @@ func (Engine) OrderingKeys(
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
 			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
-		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.rejected = false, p.not_before = NULL,
+		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.rejected = false, p.not_before = NULL,
 			p.attempts = CASE WHEN p.dead_at IS NULL THEN p.attempts ELSE 0 END,
 			p.requeued = p.dead_at IS NOT NULL AND p.ordering_key IS NOT NULL OR p.requeued,
 			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.due_at IS NOT NULL THEN {now} END, p.dead_at = NULL`)
@@ -44,7 +46,8 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 func lockIdle(
 	ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string,
 ) (store.Keys, error) {
-	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE ` + condition
+	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		WHERE ` + condition
 
 	idle, err := tx.Keys(ctx, find, append([]any{keyList(keys)}, args...)...)
 	if err != nil || len(idle) == 0 {
@@ -184,20 +187,24 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
 			`+micros("l.received_at")+`, `+micros("l.processed_at")+`,
-			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
-			COALESCE(p.last_error, ''),
+			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`,
+			COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
-		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`,
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+		LEFT JOIN {payloads} AS p ON p.key = l.key`,
 		messages, keyList(keys))
 }
 
 // countSpan counts the events of one span by consumer. Keys below X'80' begin with a time in milliseconds (12
 // hexadecimal digits). The other events are counted by the time of their processing.
 var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
-	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e GROUP BY e.consumer
+	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e
+	GROUP BY e.consumer
 	UNION ALL SELECT ?, false, e.consumer, COUNT(*), ` + micros("MAX(e.processed_at)") + `
 	FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
-		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + ` ORDER BY l.processed_at LIMIT ?) AS e GROUP BY e.consumer`
+		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + `
+		ORDER BY l.processed_at LIMIT ?) AS e
+	GROUP BY e.consumer`
 
 // spansPerStatement balances round trips, two for each statement, against the server's temporary tables, four for each
 // span.
@@ -284,12 +291,17 @@ func (Engine) Stats(
 
 	return store.Rows(ctx, tx, operator.ScanConsumer,
 		`SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
-			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
+			GREATEST(0,
+				COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL
+					THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
 				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
-		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
-				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting, COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
+		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received,
+				COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
+				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting,
+				COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
 				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
-				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END), COUNT(*) - COUNT(m.due_at)) > ? AS cut
+				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END),
+					COUNT(*) - COUNT(m.due_at)) > ? AS cut
 			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = COALESCE(c.oldest, c.lowest)
 			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
@@ -354,7 +366,8 @@ func (Engine) ScanResults(
 // Heads returns the first size bytes of each message.
 func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
 	return store.Rows(ctx, tx, operator.ScanHead,
-		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
+		`SELECT p.key, LEFT(p.message, ?)
+		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
 		size, keyList(keys))
 }
 
@@ -397,8 +410,9 @@ func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 }
 
 const (
-	writeEvents = `INSERT INTO {ledger} ("key", received_at, processed_at, consumer, source, event_id, event_type) VALUES `
-	asEvent     = `(?, ` + moment + `, ` + moment + `, ?, ?, ?, ?)`
+	writeEvents = `INSERT INTO {ledger}
+		("key", received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+	asEvent = `(?, ` + moment + `, ` + moment + `, ?, ?, ?, ?)`
 )
 
 var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.processed_at") +
@@ -427,7 +441,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 			micros("p.dead_at") + `, p.last_error,
 			` + micros("p.not_before") + `, p.rejected, p.message
 			FROM {payloads} AS p ORDER BY p.due_at IS NULL, NOT p.requeued, p.seq`,
-		Write: `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
-		Row:   `(?, ?, ?, ` + moment + `, ?, ` + moment + `, ?, ` + moment + `, ?, ?)`,
+		Write: `INSERT INTO {payloads}
+			("key", queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row: `(?, ?, ?, ` + moment + `, ?, ` + moment + `, ?, ` + moment + `, ?, ?)`,
 	},
 }

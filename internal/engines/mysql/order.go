@@ -15,7 +15,8 @@ import (
 // letters and requeued messages. Package queue remembers the bounds, so that lookups can start there.
 
 // lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
-const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
+const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers}
+	ON DUPLICATE KEY UPDATE ends_at = NULL`
 
 // serverRun returns a text that changes when the server restarts or another server takes over; package queue then
 // forgets its bounds. The low 24 bits of UUID_SHORT are a counter, and the other bits hold the server's id and start
@@ -44,7 +45,8 @@ type head struct {
 const (
 	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
 	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.key, p.due_at IS NOT NULL,
-			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking) WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
+			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking)
+				WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
 		FROM {payloads} AS p FORCE INDEX (key_order)
 		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
 
@@ -77,7 +79,8 @@ func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, boun
 }
 
 const (
-	hasDue  = `SELECT true FROM {payloads} AS p FORCE INDEX (turn) WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
+	hasDue = `SELECT true FROM {payloads} AS p FORCE INDEX (turn)
+		WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
 	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
@@ -133,7 +136,9 @@ func (Engine) MakeDue(
 // moves to not_before, so that the message keeps the rest of its delay.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	found, err := tx.Keys(ctx,
-		`SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
+		`SELECT p.key FROM {numbers}
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn)
+			ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
 		WHERE p.owner IS NULL`, numberList(keys))
 	if err != nil {
 		return err
@@ -141,5 +146,6 @@ func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.Orderin
 
 	return runWithKeys(ctx, tx, found,
 		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
-		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL WHERE p.owner IS NULL`)
+		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL
+		WHERE p.owner IS NULL`)
 }

@@ -17,7 +17,8 @@ import (
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
-		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
 		list(writes, func(w queue.HistoryWrite) []any {
 			return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)}
@@ -34,7 +35,8 @@ const (
 // Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {keys}
-		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
 		keyList(keys))
 }
 
@@ -113,6 +115,7 @@ func (Engine) StepsWithPrefix(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
 ) ([]operator.EventStep, error) {
 	return store.Rows(ctx, tx, operator.ScanEventStep, `SELECT s.key, s.step, s.result
-		FROM {keys} STRAIGHT_JOIN {steps} AS s FORCE INDEX (PRIMARY) ON s.key = UNHEX(r.k) WHERE INSTR(s.step, UNHEX(?)) = 1`,
+		FROM {keys} STRAIGHT_JOIN {steps} AS s FORCE INDEX (PRIMARY) ON s.key = UNHEX(r.k)
+		WHERE INSTR(s.step, UNHEX(?)) = 1`,
 		keyList(keys), hex.EncodeToString([]byte(prefix)))
 }

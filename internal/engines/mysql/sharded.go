@@ -65,13 +65,15 @@ func withShardKey(shardKey store.ShardKey, args ...any) []any {
 }
 
 const (
-	routedOwned  = `SELECT "key" FROM {payloads} WHERE "key" = ? AND owner = ? AND lease = ? AND shard_key = ?`
-	routedLock   = routedOwned + ` FOR UPDATE`
-	routedClaim  = `UPDATE {ledger} SET processed_at = {now}, batch = ? WHERE "key" = ? AND processed_at IS NULL AND shard_key = ?`
+	routedOwned = `SELECT "key" FROM {payloads} WHERE "key" = ? AND owner = ? AND lease = ? AND shard_key = ?`
+	routedLock  = routedOwned + ` FOR UPDATE`
+	routedClaim = `UPDATE {ledger} SET processed_at = {now}, batch = ?
+		WHERE "key" = ? AND processed_at IS NULL AND shard_key = ?`
 	routedDelete = `DELETE FROM {payloads} WHERE "key" = ? AND shard_key = ?`
 	routedKnown  = known + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
-		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
+		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key
+		WHERE l.key = ? AND l.shard_key = ?`
 	// routedOutputs names the columns of migration 9 only in its column list. In an expression, vtgate would refuse
 	// them until it has noticed the migration.
 	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` +
@@ -205,7 +207,8 @@ func (e Sharded) Fetch(
 
 		return err
 	},
-		`SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
+		`SELECT p.key, p.shard_key
+		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
 		list(f.Messages, func(m queue.Leased) []any { return []any{m.Key.Hex()} }))
 
 	for i, m := range f.Messages {
@@ -218,7 +221,8 @@ func (e Sharded) Fetch(
 // LatestKeys returns the keys of the most recently processed events. It reads only an index.
 func (Sharded) LatestKeys(ctx context.Context, tx *store.Tx, limit int) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT ?`,
+		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL
+		ORDER BY processed_at DESC LIMIT ?`,
 		limit)
 }
 

@@ -62,7 +62,8 @@ func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
 	return store.Rows(ctx, tx, store.ScanExpiry,
-		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
+		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80'
+		ORDER BY l.key LIMIT ?`,
 		int64(before), after[:], limit)
 }
 
@@ -83,7 +84,8 @@ func (Engine) ScanExpiredByTime(
 // Purge deletes the expired events among keys. It skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
 	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+		WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
 		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
 		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
 
@@ -93,6 +95,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 // PurgeSteps deletes old steps whose events are not on record, oldest first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx,
-		`DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
+		`DELETE FROM {steps}
+		WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }

@@ -72,7 +72,8 @@ func (Engine) AccessRisks(ctx context.Context, tx *store.Tx) (risks []store.Sche
 			"the inbox's tables have row-level security: pg_dump fails or omits their rows " +
 				"unless its role owns them or has BYPASSRLS",
 			"give the backup role BYPASSRLS, or check who has grants on the tables and run as their owner: ",
-			revoke + ` WHERE c.relrowsecurity UNION ALL SELECT format('ALTER TABLE {schema}.%I DISABLE ROW LEVEL SECURITY', c.relname)
+			revoke + ` WHERE c.relrowsecurity
+				UNION ALL SELECT format('ALTER TABLE {schema}.%I DISABLE ROW LEVEL SECURITY', c.relname)
 				FROM ` + tables + ` WHERE c.relrowsecurity`,
 		},
 		{
@@ -118,23 +119,28 @@ var commands = []tableCommands{
 // does not evaluate a policy's expression, and only recognises the constant false. The column access is a
 // [schema.Access].
 const accessGaps = `WITH used AS MATERIALIZED (
-		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access, strpos(t.required, u.command) > 0 AS required,
+		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access,
+			strpos(t.required, u.command) > 0 AS required,
 			u.command || COALESCE(' (' || a.attname || ')', '') AS privilege,
-			CASE WHEN a.attnum IS NULL THEN has_table_privilege(c.oid, u.command) ELSE has_column_privilege(c.oid, a.attnum, u.command) END AS granted
+			CASE WHEN a.attnum IS NULL THEN has_table_privilege(c.oid, u.command)
+				ELSE has_column_privilege(c.oid, a.attnum, u.command) END AS granted
 		FROM unnest($1::text[], $2::text[], $3::text[]) AS t (name, required, optional)
 		JOIN pg_catalog.pg_class AS c ON c.relname = t.name::name AND c.relnamespace = to_regnamespace('{schema}')
-		JOIN (VALUES ('SELECT', 'r', 1), ('INSERT', 'a', 0), ('UPDATE', 'w', 2), ('DELETE', 'd', 4)) AS u (command, code, access)
-			ON strpos(t.required || t.optional, u.command) > 0
-		LEFT JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid AND a.attname = 'processed_at' AND u.command = 'UPDATE'
+		JOIN (VALUES ('SELECT', 'r', 1), ('INSERT', 'a', 0), ('UPDATE', 'w', 2), ('DELETE', 'd', 4))
+			AS u (command, code, access) ON strpos(t.required || t.optional, u.command) > 0
+		LEFT JOIN pg_catalog.pg_attribute AS a
+			ON a.attrelid = c.oid AND a.attname = 'processed_at' AND u.command = 'UPDATE'
 	), secured AS MATERIALIZED (
 		SELECT * FROM used WHERE (required OR granted) AND row_security_active(oid)
 	), policies AS MATERIALIZED (
 		SELECT s.name, s.relname, s.access, s.command, s.granted, p.polname, p.polpermissive,
-			pg_get_expr(CASE s.code WHEN 'a' THEN COALESCE(p.polwithcheck, p.polqual) ELSE p.polqual END, p.polrelid) AS expression
+			pg_get_expr(CASE s.code WHEN 'a' THEN COALESCE(p.polwithcheck, p.polqual) ELSE p.polqual END, p.polrelid)
+				AS expression
 		FROM secured AS s JOIN pg_catalog.pg_policy AS p ON p.polrelid = s.oid AND p.polcmd::text IN ('*', s.code)
 		WHERE EXISTS (SELECT FROM unnest(p.polroles) AS r (role) WHERE r.role = 0 OR pg_has_role(r.role, 'usage'))
 	)
-	SELECT 'permission denied for schema {schema}', format('GRANT USAGE ON SCHEMA {schema} TO %I', current_user), false, '', 0
+	SELECT 'permission denied for schema {schema}',
+		format('GRANT USAGE ON SCHEMA {schema} TO %I', current_user), false, '', 0
 	WHERE NOT has_schema_privilege(to_regnamespace('{schema}'), 'USAGE')
 	UNION ALL
 	SELECT format('permission denied for %s on %s', string_agg(command, ', '), name),
@@ -142,9 +148,11 @@ const accessGaps = `WITH used AS MATERIALIZED (
 	FROM used WHERE required AND NOT granted GROUP BY name
 	UNION ALL
 	SELECT format('no row-level security policy allows %s on %s', string_agg(command, ', '), name),
-		format('CREATE POLICY %I ON %s TO %I USING (true)', 'inbox_' || current_user, name, current_user), bool_or(granted),
-		min(relname), bit_or(access)
-	FROM secured WHERE (name, command) NOT IN (SELECT name, command FROM policies WHERE polpermissive AND expression <> 'false') GROUP BY name
+		format('CREATE POLICY %I ON %s TO %I USING (true)', 'inbox_' || current_user, name, current_user),
+		bool_or(granted), min(relname), bit_or(access)
+	FROM secured
+	WHERE (name, command) NOT IN (SELECT name, command FROM policies WHERE polpermissive AND expression <> 'false')
+	GROUP BY name
 	UNION ALL
 	SELECT format('the row-level security policy %I forbids %s on %s', polname, string_agg(command, ', '), name),
 		format('DROP POLICY %I ON %s', polname, name), bool_or(granted), min(relname), bit_or(access)

@@ -35,8 +35,10 @@ var durabilityQueries = []store.RiskQuery{
 	{
 		Name: "unlogged-tables",
 		Query: `SELECT c.oid::regclass::text FROM pg_catalog.pg_class AS c WHERE c.relpersistence = 'u'
-			AND (c.oid IN (to_regclass('{ledger}'), to_regclass('{payloads}'), to_regclass('{outputs}'), to_regclass('{steps}'))
-				OR c.oid IN (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = to_regclass('{ledger}'))) ORDER BY 1`,
+			AND (c.oid IN (to_regclass('{ledger}'), to_regclass('{payloads}'),
+					to_regclass('{outputs}'), to_regclass('{steps}'))
+				OR c.oid IN (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = to_regclass('{ledger}')))
+			ORDER BY 1`,
 		Problem: "a crash empties these unlogged tables of the inbox: %s",
 		Fix:     "run ALTER TABLE ... SET LOGGED for each table",
 	},
@@ -50,9 +52,11 @@ func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 // message has been due for longer than age. It reads all messages that have a due_at.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
+		`SELECT (SELECT p.key FROM {payloads} AS p
+			WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
 		FROM (SELECT queue FROM {payloads} WHERE due_at IS NOT NULL GROUP BY queue
-			HAVING min(due_at) < now() - $1::bigint * interval '1 ms' AND NOT bool_or(owner IS NOT NULL AND due_at > now())) AS q`,
+			HAVING min(due_at) < now() - $1::bigint * interval '1 ms'
+				AND NOT bool_or(owner IS NOT NULL AND due_at > now())) AS q`,
 		age.Milliseconds())
 }
 
@@ -66,7 +70,8 @@ const outboxColumns = `SELECT c.oid::regclass::text, a.attname::text
 		JOIN pg_catalog.pg_attribute AS o ON o.attrelid = c.oid
 	WHERE a.atttypid = to_regtype('pg_catalog.xid8') AND c.relkind IN ('r', 'p') AND NOT c.relispartition
 		AND (a.attname, o.attname) IN (('last_processed_transaction_id', 'offset_acked'), ('transaction_id', 'offset'))
-		AND (pg_table_is_visible(c.oid) OR c.relnamespace = (SELECT relnamespace FROM pg_catalog.pg_class WHERE oid = to_regclass('{ledger}')))
+		AND (pg_table_is_visible(c.oid)
+			OR c.relnamespace = (SELECT relnamespace FROM pg_catalog.pg_class WHERE oid = to_regclass('{ledger}')))
 		AND has_table_privilege(c.oid, 'SELECT')
 	ORDER BY 1`
 

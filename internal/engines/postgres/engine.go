@@ -50,7 +50,8 @@ var shorthands = strings.NewReplacer(
 	"{is_requeued}", "p.dead_at IS NULL AND p.requeued",
 	"{bound}", "CASE WHEN p.requeued THEN 0 ELSE p.seq END",
 	"{owned}", `p.key = ANY($1::uuid[]) AND ((p.key, p.owner, p.lease) IN (
-			SELECT t.key, t.owner, t.lease FROM unnest($1::uuid[], $2::uuid[], $3::bigint[]) AS t (key, owner, lease))) IS TRUE`,
+			SELECT t.key, t.owner, t.lease
+			FROM unnest($1::uuid[], $2::uuid[], $3::bigint[]) AS t (key, owner, lease))) IS TRUE`,
 	"{limit_idle}", `left(CASE current_setting('idle_in_transaction_session_timeout')
 			WHEN '0' THEN set_config('idle_in_transaction_session_timeout', '{idle_limit}ms', true) ELSE '' END, 0)`,
 )
@@ -101,7 +102,8 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 	}
 
 	return tx.Run(ctx, useIndexes+`, set_config('lock_timeout', $1::bigint || 'ms', true),
-		set_config('statement_timeout', $2::bigint || 'ms', true), set_config('idle_in_transaction_session_timeout', '5s', true),
+		set_config('statement_timeout', $2::bigint || 'ms', true),
+		set_config('idle_in_transaction_session_timeout', '5s', true),
 		(SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings WHERE name = 'transaction_timeout')`,
 		l.Lock.Milliseconds(), l.Statement.Milliseconds())
 }

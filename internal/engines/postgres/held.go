@@ -28,7 +28,8 @@ func hasNone(key, predicate string) string {
 
 var (
 	claimOneUnlessHeld = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
-		SELECT $1::uuid, $2::text, $3::text, $4::text, $5::text || {limit_idle}, $6::integer, now() WHERE ` + isFree(`$7::bigint`) + `
+		SELECT $1::uuid, $2::text, $3::text, $4::text, $5::text || {limit_idle}, $6::integer, now()
+		WHERE ` + isFree(`$7::bigint`) + `
 		ON CONFLICT (key) DO NOTHING`
 
 	claimManyUnlessHeld = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $8::integer), claimed AS (

@@ -32,7 +32,8 @@ const (
 	claimMany = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $7::integer), claimed AS (
 			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint, now()
-			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[]) AS e (key, consumer, source, id, type, fingerprint)
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[])
+				AS e (key, consumer, source, id, type, fingerprint)
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
@@ -113,7 +114,8 @@ const (
 	claimOneLeased = `WITH owned AS MATERIALIZED (
 			SELECT key FROM {payloads} WHERE key = $1 AND owner = $2 AND lease = $3 FOR UPDATE
 		)
-		UPDATE {ledger} SET processed_at = now() WHERE key = (SELECT key FROM owned) AND key = $1 AND {unprocessed} AND {limit_idle} = ''`
+		UPDATE {ledger} SET processed_at = now()
+		WHERE key = (SELECT key FROM owned) AND key = $1 AND {unprocessed} AND {limit_idle} = ''`
 
 	claimManyLeased = `WITH requested (lock_timeout) AS (SELECT $4::integer), owned AS MATERIALIZED (
 			SELECT p.key FROM {payloads} AS p WHERE {owned} ORDER BY p.key FOR UPDATE
@@ -161,7 +163,8 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 
 // isCurrent is true if the current transaction has an id, which a claim gives it, and if that id is the stamp in $1.
 // The empty stamp matches any id.
-const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::text) AND txid_current_if_assigned() IS NOT NULL, false)`
+const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::text)
+	AND txid_current_if_assigned() IS NOT NULL, false)`
 
 // IsOpen reports whether the transaction is still open. It reads the status that the server has sent with its last
 // answer. That status cannot tell the claim's transaction from a new one. So IsOpen also asks the server if thorough is
@@ -201,7 +204,8 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 // duplicates packs the key, the fingerprint, the size of the outputs and the outputs of all events into one value, as
 // sightings does.
 const duplicates = `SELECT string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0))
-		|| COALESCE((SELECT int4send(length(o.messages)) || o.messages FROM {outputs} AS o WHERE o.key = l.key), int4send(0)), '')
+		|| COALESCE((SELECT int4send(length(o.messages)) || o.messages FROM {outputs} AS o WHERE o.key = l.key),
+			int4send(0)), '')
 		FILTER (WHERE l.processed_at IS NOT NULL), ` + restorePlanner + ` || ` + isReplicated + `
 	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
@@ -236,7 +240,9 @@ func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key)
 const (
 	known = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated +
 		` FROM {ledger} WHERE key = $1`
-	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
+	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0),
+			(SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + `
+		FROM {ledger} WHERE key = $1`
 )
 
 // Record reads the ledger and the outputs in one statement, so that the result is consistent even while the event is
@@ -258,7 +264,8 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 
 const (
 	deleteMessage  = `DELETE FROM {payloads} WHERE key = $1`
-	deleteMessages = `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]) RETURNING key) SELECT {keys}, ` + restorePlanner + ` FROM gone`
+	deleteMessages = `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]) RETURNING key)
+		SELECT {keys}, ` + restorePlanner + ` FROM gone`
 )
 
 // DeleteMessages deletes stored messages.

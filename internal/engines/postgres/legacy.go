@@ -72,23 +72,27 @@ END $$`)
 
 const (
 	isTimedKey       = `key < '80000000-0000-0000-0000-000000000000'`
-	hasPlausibleTime = `(key >= '01000000-0000-0000-0000-000000000000' AND key < '04000000-0000-0000-0000-000000000000')`
+	hasPlausibleTime = `(key >= '01000000-0000-0000-0000-000000000000'
+		AND key < '04000000-0000-0000-0000-000000000000')`
 )
 
 // LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores. Either the
 // time is implausible, or the id is a number of 26 digits, which only looks like a ULID.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger}
-		WHERE key > $1::uuid AND `+isTimedKey+` AND (NOT `+hasPlausibleTime+` OR octet_length(event_id) = 26 AND event_id ~ '^[0-7][0-9]+$')
+		WHERE key > $1::uuid AND `+isTimedKey+`
+			AND (NOT `+hasPlausibleTime+` OR octet_length(event_id) = 26 AND event_id ~ '^[0-7][0-9]+$')
 		ORDER BY key LIMIT $2`, after.String(), limit)
 }
 
 // ChangeKeys gives events their new keys, unless these are already on record. That may move rows between partitions.
 func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error {
-	const change = ` SET key = ($2::uuid[])[array_position($1::uuid[], key)] WHERE key = ANY(ARRAY(SELECT key FROM free))`
+	const change = ` SET key = ($2::uuid[])[array_position($1::uuid[], key)]
+		WHERE key = ANY(ARRAY(SELECT key FROM free))`
 
 	return tx.Run(ctx, `WITH free AS MATERIALIZED (
-			SELECT c.key FROM unnest($1::uuid[], $2::uuid[]) AS c (key, target) WHERE (SELECT true FROM {ledger} AS l WHERE l.key = c.target) IS NULL
+			SELECT c.key FROM unnest($1::uuid[], $2::uuid[]) AS c (key, target)
+			WHERE (SELECT true FROM {ledger} AS l WHERE l.key = c.target) IS NULL
 		), outputs AS (UPDATE {outputs}`+change+`), payloads AS (UPDATE {payloads}`+change+`)
 		UPDATE {ledger}`+change, columnArrays(changes, 2, func(c store.KeyChange) []string {
 		return []string{c.Old.String(), c.New.String()}
@@ -113,9 +117,11 @@ func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
 	return tx.Run(ctx, `WITH copied AS (
 			INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)
-			SELECT $2::uuid, received_at, COALESCE(processed_at, now()), consumer, source, event_id, event_type || {limit_idle}
+			SELECT $2::uuid, received_at, COALESCE(processed_at, now()), consumer, source, event_id,
+				event_type || {limit_idle}
 			FROM {ledger} WHERE key = $1::uuid ON CONFLICT (key) DO NOTHING RETURNING key
 		)
-		INSERT INTO {outputs} (key, messages) SELECT c.key, o.messages FROM copied AS c, {outputs} AS o WHERE o.key = $1::uuid
+		INSERT INTO {outputs} (key, messages)
+		SELECT c.key, o.messages FROM copied AS c, {outputs} AS o WHERE o.key = $1::uuid
 		ON CONFLICT (key) DO NOTHING`, change.Old.String(), change.New.String())
 }

@@ -25,7 +25,8 @@ const (
 	storeEvents = `WITH ` + limitLockWait + `, new AS (
 			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint)
 			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint
-			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[]) AS e (key, consumer, source, id, type, fingerprint)
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[])
+				AS e (key, consumer, source, id, type, fingerprint)
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			AND e.key NOT IN (SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]))
 			ON CONFLICT (key) DO NOTHING RETURNING key
@@ -34,7 +35,8 @@ const (
 )
 
 var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `, ` + isReplicated + `
+		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `,
+		` + isReplicated + `
 	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
 // StoreEvents writes events that are not on record.
@@ -61,11 +63,13 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 
 const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
-	SELECT m.key, $1::uuid, NULLIF(m.ordering_key, 0), CASE WHEN m.leased THEN clock_timestamp() + $4::bigint * interval '1 ms'
+	SELECT m.key, $1::uuid, NULLIF(m.ordering_key, 0),
+		CASE WHEN m.leased THEN clock_timestamp() + $4::bigint * interval '1 ms'
 			WHEN m.ordering_key = 0 AND m.refused = '' THEN now() + m.delay * interval '1 ms' END,
 		CASE WHEN m.leased THEN $2::uuid END, CASE WHEN m.leased THEN $3::bigint END, m.leased::int,
 		CASE WHEN m.refused <> '' THEN now() END, m.refused <> '', NULLIF(m.refused, ''),
-		CASE WHEN m.delay > 0 THEN now() + m.delay * interval '1 ms' END, substring($5::bytea FROM m.start + 1 FOR m.size)
+		CASE WHEN m.delay > 0 THEN now() + m.delay * interval '1 ms' END,
+		substring($5::bytea FROM m.start + 1 FOR m.size)
 	FROM unnest($6::uuid[], $7::bigint[], $8::boolean[], $9::bigint[], $10::text[], $11::int[], $12::int[])
 		WITH ORDINALITY AS m (key, ordering_key, leased, delay, refused, start, size, n)
 	ORDER BY m.n ON CONFLICT (key) DO NOTHING RETURNING seq)
@@ -130,7 +134,8 @@ const (
 			ORDER BY due_at, seq LIMIT $5 FOR UPDATE SKIP LOCKED
 		)
 		UPDATE {payloads} AS p SET owner = $2, lease = $3,
-			attempts = p.attempts + CASE WHEN p.owner IS NULL OR p.due_at > now() - $8::bigint * interval '1 ms' THEN 1 ELSE 0 END,
+			attempts = p.attempts
+				+ CASE WHEN p.owner IS NULL OR p.due_at > now() - $8::bigint * interval '1 ms' THEN 1 ELSE 0 END,
 			last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > now() - $8::bigint * interval '1 ms'
 				THEN '` + queue.LeaseExpired + `' || left(COALESCE(p.last_error, ''), 1000) ELSE p.last_error END,
 			due_at = clock_timestamp() + $4::bigint * interval '1 ms'
@@ -140,8 +145,9 @@ const (
 			(SELECT (extract(epoch FROM due_at) * 1000000)::bigint FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			(SELECT seq FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			{clock}`
-	ledgerFields = `SELECT key, processed_at IS NOT NULL, (extract(epoch FROM received_at) * 1000000)::bigint FROM {ledger} WHERE key = ANY($1::uuid[])`
-	clock        = `SELECT {clock}`
+	ledgerFields = `SELECT key, processed_at IS NOT NULL, (extract(epoch FROM received_at) * 1000000)::bigint
+		FROM {ledger} WHERE key = ANY($1::uuid[])`
+	clock = `SELECT {clock}`
 )
 
 // Fetch leases messages that are due. A second statement looks their events up, with the keys as arguments. A join with
@@ -186,7 +192,8 @@ func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) err
 }
 
 const due = `SELECT string_agg(uuid_send(q.name), '') FROM unnest($1::uuid[]) AS q (name)
-	WHERE (SELECT true FROM {payloads} AS p WHERE p.queue = q.name AND p.due_at <= now() ORDER BY p.due_at, p.seq LIMIT 1)`
+	WHERE (SELECT true FROM {payloads} AS p WHERE p.queue = q.name AND p.due_at <= now()
+		ORDER BY p.due_at, p.seq LIMIT 1)`
 
 // Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
@@ -202,7 +209,8 @@ const (
 		)
 		SELECT {keys} FROM renewed`
 	owned = `WITH owned AS (SELECT p.key FROM {payloads} AS p WHERE {owned}) SELECT {keys} FROM owned`
-	lock  = `WITH owned AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE {owned} FOR UPDATE) SELECT {keys} FROM owned`
+	lock  = `WITH owned AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE {owned} FOR UPDATE)
+		SELECT {keys} FROM owned`
 )
 
 // Renew extends leases, and returns the keys whose tokens are still valid. It skips a message that a transaction has
@@ -251,12 +259,16 @@ const release = `WITH known AS MATERIALIZED (
 		UPDATE {payloads} AS p SET owner = NULL,
 			attempts = p.attempts - CASE WHEN c.outcome IN ('returned', 'exhausted', 'postponed') THEN 1 ELSE 0 END,
 			due_at = CASE WHEN c.outcome IN ('retry', 'postponed') THEN now() + c.delay * interval '1 ms'
-				WHEN c.outcome = 'returned' THEN LEAST(now(), (SELECT k.received_at FROM known AS k WHERE k.key = p.key)) END,
-			dead_at = CASE WHEN c.outcome IN ('dead', 'exhausted', 'rejected') THEN now() END, rejected = c.outcome = 'rejected',
-			last_error = COALESCE(NULLIF(c.error, ''), p.last_error, CASE WHEN c.outcome <> 'returned' THEN 'message was nacked' END)
+				WHEN c.outcome = 'returned'
+					THEN LEAST(now(), (SELECT k.received_at FROM known AS k WHERE k.key = p.key)) END,
+			dead_at = CASE WHEN c.outcome IN ('dead', 'exhausted', 'rejected') THEN now() END,
+			rejected = c.outcome = 'rejected',
+			last_error = COALESCE(NULLIF(c.error, ''), p.last_error,
+				CASE WHEN c.outcome <> 'returned' THEN 'message was nacked' END)
 		FROM (SELECT r.key, r.owner, r.lease, r.delay, r.error,
 				CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
-					WHEN r.key IN (SELECT key FROM known WHERE processed_at IS NOT NULL) THEN 'retry' ELSE r.outcome END AS outcome
+					WHEN r.key IN (SELECT key FROM known WHERE processed_at IS NOT NULL) THEN 'retry'
+					ELSE r.outcome END AS outcome
 			FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::text[], $5::bigint[], $6::text[])
 				AS r (key, owner, lease, outcome, delay, error)) AS c
 		WHERE p.key = ANY($1::uuid[]) AND p.key = c.key AND p.owner = c.owner AND p.lease = c.lease RETURNING p.key
@@ -292,14 +304,18 @@ func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server 
 // makeDue takes ordering keys and their bounds. A key's bound is a seq before which the key has only dead letters and
 // requeued messages, so lookups start there. A key's active message is the message that is due or leased.
 var makeDue = `WITH looked AS MATERIALIZED (
-		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
+		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active
+		FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
 	), made_due AS (
 		UPDATE {payloads} AS p SET due_at = GREATEST(now(), p.not_before) WHERE p.key = ANY(ARRAY(SELECT COALESCE(
-			(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NULL
+			(SELECT p.key FROM {payloads} AS p
+				WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NULL
 				ORDER BY p.due_at, p.seq LIMIT 1),
-			(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.dead_at IS NULL AND p.seq >= l.bound
+			(SELECT p.key FROM {payloads} AS p
+				WHERE p.ordering_key = l.ordering_key AND p.dead_at IS NULL AND p.seq >= l.bound
 				ORDER BY p.seq LIMIT 1)) FROM looked AS l WHERE l.active IS NULL
-			AND (SELECT true FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND ` + isBlocking + ` LIMIT 1) IS NULL))
+			AND (SELECT true FROM {payloads} AS p
+				WHERE p.ordering_key = l.ordering_key AND ` + isBlocking + ` LIMIT 1) IS NULL))
 		RETURNING p.ordering_key, {bound} AS bound
 	)
 	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`
@@ -308,8 +324,11 @@ var makeDue = `WITH looked AS MATERIALIZED (
 // from l.bound on, and then among the requeued messages.
 func activeMessageValue(value string) string {
 	return `COALESCE(
-			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound ORDER BY p.seq LIMIT 1),
-			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NOT NULL
+			(SELECT ` + value + ` FROM {payloads} AS p
+				WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound
+				ORDER BY p.seq LIMIT 1),
+			(SELECT ` + value + ` FROM {payloads} AS p
+				WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NOT NULL
 				ORDER BY p.due_at, p.seq LIMIT 1))`
 }
 
@@ -345,8 +364,10 @@ func (Engine) MakeDue(
 // in the future, that time moves to not_before, so that the message keeps the rest of its delay.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
 	return tx.Run(ctx,
-		`UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
+		`UPDATE {payloads} AS w
+		SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
 		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
-		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`,
+		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+`
+			FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`,
 		orderingKeyList(keys, bounds)...)
 }

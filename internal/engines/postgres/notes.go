@@ -13,7 +13,8 @@ import (
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
-		SELECT n.name, '00000000-0000-0000-0000-000000000000', n.text FROM unnest($1::text[], $2::text[]) AS n (name, text)
+		SELECT n.name, '00000000-0000-0000-0000-000000000000', n.text
+		FROM unnest($1::text[], $2::text[]) AS n (name, text)
 		ON CONFLICT (duty) DO UPDATE SET last_error = excluded.last_error`,
 		columnArrays(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
 }

@@ -24,8 +24,10 @@ func (Engine) OrderingKeys(
 // Requeue makes dead letters and waiting retries due.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH requeued AS (
-			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
-				due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN now() END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL,
+				attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+				due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN now() END,
+				requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
 			WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > now()
 				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > now()) RETURNING key
 		)
@@ -35,7 +37,8 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 // Discard deletes the messages of dead letters.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH old AS MATERIALIZED (
-			SELECT key FROM {payloads} WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+timeFromMicros("$2")+` FOR UPDATE
+			SELECT key FROM {payloads}
+			WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+timeFromMicros("$2")+` FOR UPDATE
 		), gone AS (
 			DELETE FROM {payloads} WHERE key = ANY(ARRAY(SELECT key FROM old)) RETURNING key
 		), processed AS (
@@ -109,9 +112,11 @@ func (Engine) Page(
 	case operator.Unpublished:
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
-				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
+				UNION ALL SELECT p.key FROM {payloads} AS p
+				WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
 			SELECT 0, 0, due.key FROM due WHERE due.key > $1::uuid
-				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $2`,
+				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL
+			ORDER BY due.key LIMIT $2`,
 			after.Key.String(), limit)
 	case operator.BlockingDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p
@@ -139,10 +144,12 @@ func (Engine) Page(
 var unprocessed = `WITH unfinished AS MATERIALIZED (
 		(SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq LIMIT 5001)
 		UNION ALL
-		(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL ORDER BY p.ordering_key, p.seq LIMIT 5001)
+		(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL
+			ORDER BY p.ordering_key, p.seq LIMIT 5001)
 	), plan AS MATERIALIZED (
 		SELECT count(*) <= 5000 AND (SELECT count(*) > 5000 FROM (
-			SELECT p.key FROM {payloads} AS p WHERE p.dead_at IS NOT NULL ORDER BY p.dead_at, p.seq LIMIT 5001) AS d) AS sorts FROM unfinished
+			SELECT p.key FROM {payloads} AS p WHERE p.dead_at IS NOT NULL
+			ORDER BY p.dead_at, p.seq LIMIT 5001) AS d) AS sorts FROM unfinished
 	), found AS MATERIALIZED (
 		SELECT l.* FROM {ledger} AS l WHERE l.key = ANY(ARRAY(SELECT key FROM unfinished))
 	)
@@ -154,7 +161,8 @@ func unprocessedIn(table string) string {
 	return `SELECT (extract(epoch FROM l.received_at) * 1000000)::bigint, 0, l.key FROM ` + table + ` AS l
 		WHERE l.processed_at IS NULL AND (l.received_at, l.key) > (` + timeFromMicros("$1") + `, $2::uuid)
 			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + ` ORDER BY l.received_at, l.key LIMIT $3`
+			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + `
+		ORDER BY l.received_at, l.key LIMIT $3`
 }
 
 // Search finds events by id. It allows a sequential scan, because the range of keys may cover most of the table.
@@ -180,9 +188,11 @@ func (Engine) Entries(
 ) (entries []operator.Entry, err error) {
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > now()) IS TRUE, `+attempted+` IS TRUE,
-			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
+			(extract(epoch FROM l.received_at) * 1000000)::bigint,
+			(extract(epoch FROM l.processed_at) * 1000000)::bigint,
 			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
-			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			(extract(epoch FROM p.dead_at) * 1000000)::bigint,
+			COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN $2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`,
 		keyList(keys), messages)
@@ -201,12 +211,17 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 	return store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
 		return rows.Scan(&c.Span, &c.Timed, &c.Consumer, &c.Events, &c.Last)
 	}, `SELECT s.n - 1, e.timed, e.consumer, count(*), max(e.at)
-		FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS s (low, high, since, until, n) CROSS JOIN LATERAL (
-			(SELECT true AS timed, l.consumer, ('x' || left(replace(l.key::text, '-', ''), 12))::bit(48)::bigint * 1000 AS at
+		FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::bigint[])
+			WITH ORDINALITY AS s (low, high, since, until, n)
+		CROSS JOIN LATERAL (
+			(SELECT true AS timed, l.consumer,
+					('x' || left(replace(l.key::text, '-', ''), 12))::bit(48)::bigint * 1000 AS at
 				FROM {ledger} AS l WHERE l.key >= s.low AND l.key < s.high ORDER BY l.key LIMIT $5)
 			UNION ALL
 			(SELECT false, l.consumer, (extract(epoch FROM l.processed_at) * 1000000)::bigint
-				FROM {ledger} AS l WHERE {is_untimed} AND l.processed_at >= `+timeFromMicros("s.since")+` AND l.processed_at < `+timeFromMicros("s.until")+`
+				FROM {ledger} AS l
+				WHERE {is_untimed} AND l.processed_at >= `+timeFromMicros("s.since")+`
+					AND l.processed_at < `+timeFromMicros("s.until")+`
 				ORDER BY l.processed_at, l.key LIMIT $5)) AS e
 		GROUP BY s.n, e.timed, e.consumer`, append(args, limit)...)
 }
@@ -218,7 +233,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 var stats = `WITH RECURSIVE queues (queue) AS (
 		SELECT '00000000-0000-0000-0000-000000000000'::uuid
 		UNION ALL
-		SELECT LEAST((SELECT p.queue FROM {payloads} AS p WHERE p.queue > q.queue AND p.due_at IS NOT NULL ORDER BY p.queue LIMIT 1),
+		SELECT LEAST((SELECT p.queue FROM {payloads} AS p WHERE p.queue > q.queue AND p.due_at IS NOT NULL
+			ORDER BY p.queue LIMIT 1),
 			(SELECT p.queue FROM {payloads} AS p WHERE p.queue > q.queue AND p.due_at IS NULL ORDER BY p.queue LIMIT 1))
 		FROM queues AS q WHERE q.queue IS NOT NULL
 	), share AS MATERIALIZED (
@@ -234,24 +250,30 @@ var stats = `WITH RECURSIVE queues (queue) AS (
 
 // statsByConsumer sums the result of stats by consumer. It also takes the keys as a separate argument, because
 // otherwise it would lock all partitions.
-const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint, sum(c.waiting)::bigint, sum(c.dead)::bigint,
-		GREATEST(max((extract(epoch FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
+const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint,
+		sum(c.waiting)::bigint, sum(c.dead)::bigint,
+		GREATEST(max((extract(epoch
+			FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
 			FILTER (WHERE c.dead = 0), 0), bool_or(c.cut)
 	FROM json_to_recordset($1::text::json)
-		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean, delay_end timestamptz, cut boolean)
+		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean,
+			delay_end timestamptz, cut boolean)
 	JOIN {ledger} AS l ON l.key = c.key WHERE l.key = ANY($2::uuid[]) GROUP BY l.consumer ORDER BY l.consumer`
 
 // countOf returns the part of stats that counts, in each queue, the messages p that meet the condition kind.
 func countOf(kind string) string {
 	const delayed = `(p.not_before IS NOT NULL)`
 
-	return `SELECT c.*, (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` AND p.seq = c.first LIMIT 1) AS key
+	return `SELECT c.*, (SELECT p.key FROM {payloads} AS p
+				WHERE p.queue = q.queue AND ` + kind + ` AND p.seq = c.first LIMIT 1) AS key
 		FROM queues AS q CROSS JOIN share AS s CROSS JOIN LATERAL (
-			SELECT count(*) > s.rows AS cut, COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first, bool_and(` + delayed + `) AS delayed,
+			SELECT count(*) > s.rows AS cut,
+				COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first,
+				bool_and(` + delayed + `) AS delayed,
 				min(p.not_before) AS delay_end, count(*) FILTER (WHERE p.dead_at IS NOT NULL) AS dead,
 				count(*) FILTER (WHERE p.dead_at IS NULL AND p.owner IS NOT NULL AND p.due_at > now()) AS leased,
-				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE)
-					AS waiting,
+				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + `
+					AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE) AS waiting,
 				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` IS NOT TRUE) AS received
 			FROM (SELECT p.* FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` LIMIT s.rows + 1) AS p) AS c
 		WHERE q.queue IS NOT NULL AND c.first IS NOT NULL`
@@ -275,9 +297,12 @@ func (Engine) Stats(
 func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&s.Partitions, &s.OldestEnds, &s.Bytes) },
 		`SELECT count(*) FILTER (WHERE c.relispartition),
-			COALESCE(min(substring(pg_catalog.pg_get_expr(c.relpartbound, c.oid) FROM 'TO [(]''([^'']*)''[)]'))::uuid, '00000000-0000-0000-0000-000000000000'),
+			COALESCE(min(substring(pg_catalog.pg_get_expr(c.relpartbound, c.oid) FROM 'TO [(]''([^'']*)''[)]'))::uuid,
+				'00000000-0000-0000-0000-000000000000'),
 			COALESCE(sum(pg_catalog.pg_total_relation_size(c.oid)), 0)::bigint
-		FROM pg_catalog.pg_class AS c WHERE c.oid = ANY(ARRAY['{ledger}'::regclass, '{outputs}'::regclass, '{payloads}'::regclass, '{steps}'::regclass]::oid[]
+		FROM pg_catalog.pg_class AS c
+		WHERE c.oid = ANY(ARRAY['{ledger}'::regclass, '{outputs}'::regclass,
+				'{payloads}'::regclass, '{steps}'::regclass]::oid[]
 			|| ARRAY(SELECT i.inhrelid FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = '{ledger}'::regclass))`)
 
 	return s, err
@@ -289,10 +314,12 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 	return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (
 			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq
 		), behind AS MATERIALIZED (
-			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND (p.due_at IS NULL) IS TRUE
+			SELECT p.seq, p.key FROM {payloads} AS p
+			WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND (p.due_at IS NULL) IS TRUE
 			ORDER BY p.ordering_key, p.seq
 		)
-		SELECT 0, m.seq, m.key FROM (TABLE due UNION ALL TABLE behind) AS m WHERE m.seq < $1::bigint ORDER BY m.seq DESC LIMIT $2`,
+		SELECT 0, m.seq, m.key FROM (TABLE due UNION ALL TABLE behind) AS m WHERE m.seq < $1::bigint
+		ORDER BY m.seq DESC LIMIT $2`,
 		before, limit)
 }
 
@@ -335,7 +362,8 @@ func (Engine) CountBehind(
 ) ([]operator.Blockage, error) {
 	return store.Rows(ctx, tx, operator.ScanBlockage,
 		`SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
-			SELECT FROM {payloads} AS p WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL ORDER BY p.seq LIMIT $2) AS behind)
+			SELECT FROM {payloads} AS p WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL
+			ORDER BY p.seq LIMIT $2) AS behind)
 		FROM {payloads} AS d WHERE d.key = ANY($1::uuid[])`, keyList(keys), limit)
 }
 
@@ -348,9 +376,11 @@ func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 }
 
 const (
-	readEvents = `SELECT uuid_send(key), (extract(epoch FROM received_at) * 1000000)::bigint, (extract(epoch FROM processed_at) * 1000000)::bigint,
-		consumer, source, event_id, event_type FROM {ledger} `
-	writeEvents = `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+	readEvents = `SELECT uuid_send(key), (extract(epoch FROM received_at) * 1000000)::bigint,
+		(extract(epoch FROM processed_at) * 1000000)::bigint, consumer, source, event_id, event_type
+		FROM {ledger} `
+	writeEvents = `INSERT INTO {ledger}
+		(key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
 
 	asKey = `encode(?::bytea, 'hex')::uuid` // drivers differ in how they send a uuid
 )
@@ -366,7 +396,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
 	operator.Outputs: {
-		Read:  `SELECT uuid_send(key), messages, stamp, (extract(epoch FROM waits_since) * 1000000)::bigint, last_error FROM {outputs}`,
+		Read: `SELECT uuid_send(key), messages, stamp, (extract(epoch FROM waits_since) * 1000000)::bigint, last_error
+			FROM {outputs}`,
 		Write: `INSERT INTO {outputs} (key, messages, stamp, waits_since, last_error) VALUES `,
 		Row:   `(` + asKey + `, ?::bytea, ?::bigint, ` + asTime + `, ?::text)`,
 	},
@@ -377,10 +408,13 @@ var copying = map[operator.Part]operator.CopyStatements{
 	},
 	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
-		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key, (extract(epoch FROM due_at) * 1000000)::bigint, attempts,
-			(extract(epoch FROM dead_at) * 1000000)::bigint, last_error, (extract(epoch FROM not_before) * 1000000)::bigint, rejected::int, message
+		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key,
+				(extract(epoch FROM due_at) * 1000000)::bigint, attempts,
+				(extract(epoch FROM dead_at) * 1000000)::bigint, last_error,
+				(extract(epoch FROM not_before) * 1000000)::bigint, rejected::int, message
 			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,
-		Write: `INSERT INTO {payloads} (key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
-		Row:   asStored,
+		Write: `INSERT INTO {payloads}
+			(key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row: asStored,
 	},
 }

@@ -30,6 +30,7 @@ func (Engine) MayHaveEnded(tx *store.Tx) bool {
 // is the transaction's id modulo 2^32. The empty stamp matches any transaction.
 func (Engine) IsClaimedBy(ctx context.Context, tx *store.Tx, stamp string, key identity.Key) (bool, error) {
 	return store.Get[bool](ctx, tx,
-		`SELECT processed_at IS NOT NULL AND COALESCE(xmin::text = (NULLIF($2::text, '')::bigint % 4294967296)::text, true)
+		`SELECT processed_at IS NOT NULL
+			AND COALESCE(xmin::text = (NULLIF($2::text, '')::bigint % 4294967296)::text, true)
 		FROM {ledger} WHERE key = $1`, key.String(), stamp)
 }

@@ -89,7 +89,8 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, 
 
 		return err
 	},
-		`SELECT c.relname, substring(b.bound FROM 'FROM [(]''([^'']*)''[)]'), substring(b.bound FROM 'TO [(]''([^'']*)''[)]'),
+		`SELECT c.relname, substring(b.bound FROM 'FROM [(]''([^'']*)''[)]'),
+			substring(b.bound FROM 'TO [(]''([^'']*)''[)]'),
 			GREATEST(c.reltuples, 0)::bigint, COALESCE(pg_catalog.pg_total_relation_size(c.oid), 0)
 		FROM pg_catalog.pg_inherits AS i JOIN pg_catalog.pg_class AS c ON c.oid = i.inhrelid,
 			LATERAL (SELECT pg_catalog.pg_get_expr(c.relpartbound, c.oid) AS bound) AS b
@@ -134,7 +135,8 @@ func (Engine) Describe(
 			SELECT pg_catalog.pg_relation_size('{partition}') / current_setting('block_size')::bigint AS pages
 		), last AS MATERIALIZED (
 			SELECT max(processed_at) AS at FROM {ledger} WHERE `+inRange+` AND ctid = ANY(ARRAY(
-				SELECT format('(%s,%s)', page, item)::tid FROM size, generate_series(GREATEST(pages - 4, 0), pages - 1) AS page,
+				SELECT format('(%s,%s)', page, item)::tid
+				FROM size, generate_series(GREATEST(pages - 4, 0), pages - 1) AS page,
 					generate_series(1, 200) AS item))
 		)
 		SELECT (extract(epoch FROM max(processed_at)) * 1000000)::bigint FROM {ledger}
@@ -175,9 +177,11 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 
 		// Views, triggers and foreign keys would stay with the old table, which becomes the default partition.
 		user, err := store.Get[sql.NullString](ctx, tx, `SELECT (
-			SELECT 'the view ' || r.ev_class::regclass FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_rewrite AS r ON r.oid = d.objid
+			SELECT 'the view ' || r.ev_class::regclass
+			FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_rewrite AS r ON r.oid = d.objid
 			WHERE d.refobjid = '{ledger}'::regclass AND d.classid = 'pg_rewrite'::regclass
-			UNION ALL SELECT 'the trigger ' || tgname FROM pg_catalog.pg_trigger WHERE tgrelid = '{ledger}'::regclass AND NOT tgisinternal
+			UNION ALL SELECT 'the trigger ' || tgname FROM pg_catalog.pg_trigger
+			WHERE tgrelid = '{ledger}'::regclass AND NOT tgisinternal
 			UNION ALL SELECT 'the foreign key ' || conname || ' of ' || conrelid::regclass FROM pg_catalog.pg_constraint
 			WHERE confrelid = '{ledger}'::regclass
 			LIMIT 1)`)
@@ -208,7 +212,8 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			`ALTER TABLE {default} RENAME CONSTRAINT {:pkey} TO {:default_pkey}`,
 			`ALTER INDEX {unprocessed} RENAME TO {:default_un}`,
 			`ALTER INDEX {untimed} RENAME TO {:default_ut}`,
-			`CREATE TABLE {ledger} (LIKE {default} INCLUDING DEFAULTS, CONSTRAINT {:pkey} PRIMARY KEY (key)) PARTITION BY RANGE (key)`,
+			`CREATE TABLE {ledger} (LIKE {default} INCLUDING DEFAULTS, CONSTRAINT {:pkey} PRIMARY KEY (key))
+			PARTITION BY RANGE (key)`,
 			`CREATE INDEX {:unprocessed} ON {ledger} (received_at, key) WHERE processed_at IS NULL`,
 			`CREATE INDEX {:untimed} ON {ledger} (processed_at, key) WHERE {is_untimed}`,
 			`ALTER TABLE {ledger} ATTACH PARTITION {default} DEFAULT`,
@@ -227,22 +232,26 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 // the current ledger.
 func copyRightsStatements(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string],
-		`SELECT format('ALTER TABLE {ledger} OWNER TO %I', pg_get_userbyid(relowner)) FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass
+		`SELECT format('ALTER TABLE {ledger} OWNER TO %I', pg_get_userbyid(relowner)) FROM pg_catalog.pg_class
+		WHERE oid = '{ledger}'::regclass
 		UNION ALL SELECT format('GRANT %s%s ON {ledger} TO %s%s', a.privilege_type, a.columns,
 			CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(a.grantee)) END,
 			CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' ELSE '' END)
 		FROM pg_catalog.pg_class AS c, LATERAL (
 			SELECT '' AS columns, t.* FROM aclexplode(c.relacl) AS t
-			UNION ALL SELECT format(' (%I)', n.attname), t.* FROM pg_catalog.pg_attribute AS n, LATERAL aclexplode(n.attacl) AS t WHERE n.attrelid = c.oid
+			UNION ALL SELECT format(' (%I)', n.attname), t.*
+			FROM pg_catalog.pg_attribute AS n, LATERAL aclexplode(n.attacl) AS t WHERE n.attrelid = c.oid
 		) AS a WHERE c.oid = '{ledger}'::regclass AND a.grantee <> c.relowner
 		UNION ALL SELECT format('ALTER PUBLICATION %I ADD TABLE {ledger}', p.pubname)
 		FROM pg_catalog.pg_publication_rel AS r JOIN pg_catalog.pg_publication AS p ON p.oid = r.prpubid
 		WHERE r.prrelid = '{ledger}'::regclass
 		UNION ALL SELECT format('CREATE POLICY %I ON {ledger} AS %s FOR %s TO %s', policyname, permissive, cmd,
-				(SELECT string_agg(CASE role WHEN 'public' THEN 'PUBLIC' ELSE quote_ident(role) END, ', ') FROM unnest(roles) AS role))
+				(SELECT string_agg(CASE role WHEN 'public' THEN 'PUBLIC' ELSE quote_ident(role) END, ', ')
+					FROM unnest(roles) AS role))
 			|| COALESCE(' USING (' || qual || ')', '') || COALESCE(' WITH CHECK (' || with_check || ')', '')
 		FROM pg_catalog.pg_policies WHERE (schemaname, tablename) = (
-			SELECT n.nspname, c.relname FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+			SELECT n.nspname, c.relname
+			FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
 			WHERE c.oid = '{ledger}'::regclass)`)
 }
 
@@ -412,7 +421,8 @@ func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (mis
 
 	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillRange(tx.Tables, store.Range{},
 		`SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
-		WHERE to_regclass(r.name) IS NULL AND (SELECT true FROM ONLY {default} AS d WHERE d.key >= r.first AND d.key < r.next LIMIT 1) IS NULL
+		WHERE to_regclass(r.name) IS NULL
+			AND (SELECT true FROM ONLY {default} AS d WHERE d.key >= r.first AND d.key < r.next LIMIT 1) IS NULL
 		ORDER BY r.n`), args...)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,8 @@ import (
 // compressed value, however short the value is.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
-		`UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
+		`UPDATE {payloads}
+		SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
 			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
 		columnArrays(writes, 3, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
@@ -64,7 +65,8 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 // DeleteResults deletes the events' outputs, and the saved results of their external calls (see [store.Step]).
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx,
-		`WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`,
+		`WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[]))
+		DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`,
 		keyList(keys))
 }
 
@@ -82,14 +84,16 @@ func (Engine) ScanDeadLetters(
 		`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
 			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
 			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
-		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
+		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
+		ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
 		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
 }
 
 // KeepSteps keeps steps of several events.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
 	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result)
-		SELECT s.key, s.step, decode(s.result, 'hex') FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
+		SELECT s.key, s.step, decode(s.result, 'hex')
+		FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
 		ON CONFLICT DO NOTHING`,
 		columnArrays(steps, 3, func(s operator.EventStep) []string {
 			return []string{s.Key.String(), s.Name, hex.EncodeToString(s.Result)}

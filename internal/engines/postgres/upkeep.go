@@ -19,7 +19,8 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 // Lead takes or extends a lease, and reports whether owner has it. Competing processes wait for the lease's row.
 func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (bool, error) {
 	n, err := tx.Exec(ctx,
-		`INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ($3::text, $1::uuid, now() + $2::bigint * interval '1 ms')
+		`INSERT INTO {upkeep} AS u (duty, owner, ends_at)
+		VALUES ($3::text, $1::uuid, now() + $2::bigint * interval '1 ms')
 		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
 		WHERE u.owner = excluded.owner OR u.ends_at <= now()`, owner.String(), d.Milliseconds(), lease)
 
@@ -30,9 +31,11 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 // keeps both its last success and its last failure.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
-		VALUES ($1::text, CASE WHEN $2::text = '' THEN now() END, CASE WHEN $2::text <> '' THEN now() END, NULLIF($2::text, ''))
+		VALUES ($1::text, CASE WHEN $2::text = '' THEN now() END,
+			CASE WHEN $2::text <> '' THEN now() END, NULLIF($2::text, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
-			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`,
+			failed_at = COALESCE(excluded.failed_at, u.failed_at),
+			last_error = COALESCE(excluded.last_error, u.last_error)`,
 		duty, failure)
 }
 
@@ -40,14 +43,16 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 // not duties but leases, pauses and notes.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
-		`SELECT duty, (extract(epoch FROM succeeded_at) * 1000000)::bigint, (extract(epoch FROM failed_at) * 1000000)::bigint,
-		COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
+		`SELECT duty, (extract(epoch FROM succeeded_at) * 1000000)::bigint,
+			(extract(epoch FROM failed_at) * 1000000)::bigint, COALESCE(last_error, '')
+		FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
 // its outputs wait to be published.
 func purgeable(before string) string {
-	return `l.processed_at < ` + timeFromMicros(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+	return `l.processed_at < ` + timeFromMicros(before) + `
+		AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 }
 
@@ -58,7 +63,8 @@ func (Engine) ScanExpiredByKey(
 ) ([]store.Expiry, error) {
 	return store.Rows(ctx, tx, store.ScanExpiry,
 		fmt.Sprintf(
-			`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`,
+			`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid
+			ORDER BY l.key LIMIT $4`,
 			purgeable("$1"), table),
 		int64(before), after.String(), identity.FirstUntimed.String(), limit)
 }
@@ -92,7 +98,8 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 // purged with their events.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE (key, step) IN (
-		SELECT s.key, s.step FROM {steps} AS s WHERE s.made_at < `+timeFromMicros("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
+		SELECT s.key, s.step FROM {steps} AS s
+		WHERE s.made_at < `+timeFromMicros("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 

@@ -10,8 +10,9 @@ import (
 
 var durabilityQueries = []store.RiskQuery{
 	{
-		Name:    "synchronous",
-		Query:   `SELECT CASE synchronous WHEN 0 THEN 'OFF' ELSE 'NORMAL' END FROM pragma_synchronous WHERE synchronous < 2`,
+		Name: "synchronous",
+		Query: `SELECT CASE synchronous WHEN 0 THEN 'OFF' ELSE 'NORMAL' END FROM pragma_synchronous
+			WHERE synchronous < 2`,
 		Problem: "synchronous is %s, so a power failure can lose events that were already acked",
 		Fix:     "set it to FULL in the DSN; with modernc.org/sqlite: _pragma=synchronous(full)",
 	},
@@ -31,7 +32,8 @@ func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 // message has been due for longer than age. It reads all messages that have a due_at.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
+		`SELECT (SELECT p.key FROM {payloads} AS p
+			WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
 		FROM (SELECT queue FROM {payloads} WHERE due_at IS NOT NULL GROUP BY queue
 			HAVING min(due_at) < {now} - ?1 AND NOT max(owner IS NOT NULL AND due_at > {now})) AS q`,
 		age.Milliseconds())

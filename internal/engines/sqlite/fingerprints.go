@@ -13,7 +13,8 @@ const (
 	fingerprint = `COALESCE((SELECT f.fingerprint FROM {fingerprints} AS f WHERE f.key = l.key), 0)`
 
 	storeOneFingerprint   = `REPLACE INTO {fingerprints} (key, fingerprint) VALUES (?1, ?2)`
-	storeManyFingerprints = `REPLACE INTO {fingerprints} (key, fingerprint) SELECT unhex({0}), {1} FROM json_each(?1) AS r`
+	storeManyFingerprints = `REPLACE INTO {fingerprints} (key, fingerprint)
+		SELECT unhex({0}), {1} FROM json_each(?1) AS r`
 )
 
 // storeFingerprints stores the fingerprints (checksums of the payloads) of the events in fresh, which were just

@@ -77,7 +77,8 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 }
 
 const claimLeased = `UPDATE {ledger} SET processed_at = {stamp}
-	WHERE key IN (SELECT p.key FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}) AND processed_at IS NULL RETURNING key, processed_at || ''`
+	WHERE key IN (SELECT p.key FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}) AND processed_at IS NULL
+	RETURNING key, processed_at || ''`
 
 // ClaimLeased records events as processed if their messages are still leased with these tokens.
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {

@@ -63,7 +63,8 @@ FROM pragma_table_info('%s', '%s') WHERE name = 'lane'`, text, t.Side("payloads"
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent,
 		`SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
-		AND (key < x'01' OR key >= x'04' OR length(event_id) = 26 AND event_id GLOB '[0-7]*' AND event_id NOT GLOB '*[^0-9]*')
+		AND (key < x'01' OR key >= x'04'
+			OR length(event_id) = 26 AND event_id GLOB '[0-7]*' AND event_id NOT GLOB '*[^0-9]*')
 		ORDER BY key LIMIT ?2`, after[:], limit)
 }
 
@@ -93,7 +94,8 @@ func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
 	copied, err := tx.Exec(ctx,
 		`INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)
-		SELECT ?2, received_at, COALESCE(processed_at, {stamp}), consumer, source, event_id, event_type FROM {ledger} WHERE key = ?1
+		SELECT ?2, received_at, COALESCE(processed_at, {stamp}), consumer, source, event_id, event_type
+		FROM {ledger} WHERE key = ?1
 		ON CONFLICT (key) DO NOTHING`, change.Old[:], change.New[:])
 	if err != nil || copied == 0 {
 		return err

@@ -23,7 +23,8 @@ func tokenList(tokens []store.Token) any {
 const (
 	// Without WHERE true, SQLite would parse the ON of ON CONFLICT as part of a join.
 	storeEvents = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type)
-		SELECT unhex({0}), {1}, {2}, {3}, {4} FROM json_each(?1) AS r WHERE true ON CONFLICT (key) DO NOTHING RETURNING key`
+		SELECT unhex({0}), {1}, {2}, {3}, {4} FROM json_each(?1) AS r WHERE true
+		ON CONFLICT (key) DO NOTHING RETURNING key`
 	unfinished = `SELECT l.key, ` + fingerprint + `, NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
 			AND (l.processed_at IS NULL OR EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = l.key))
 		FROM {ledger} AS l WHERE l.key {in_list}`
@@ -45,11 +46,13 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
-const storeMessages = `INSERT INTO {payloads} (key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
+const storeMessages = `INSERT INTO {payloads}
+		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
 	SELECT unhex({0}), ?2, NULLIF(CAST({1} AS INTEGER), 0),
 		CASE WHEN {2} = 'true' THEN {now} + ?5 WHEN {1} = '0' AND {4} = '' THEN {now} + CAST({3} AS INTEGER) END,
 		CASE WHEN {2} = 'true' THEN ?3 END, CASE WHEN {2} = 'true' THEN ?4 END, {2} = 'true',
-		CASE WHEN {4} <> '' THEN {now} END, {4} <> '', NULLIF({4}, ''), CASE WHEN {3} <> '0' THEN {now} + CAST({3} AS INTEGER) END,
+		CASE WHEN {4} <> '' THEN {now} END, {4} <> '', NULLIF({4}, ''),
+		CASE WHEN {3} <> '0' THEN {now} + CAST({3} AS INTEGER) END,
 		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
 	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
 
@@ -140,7 +143,8 @@ func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (s
 }
 
 const (
-	finish          = `DELETE FROM {payloads} WHERE seq IN (SELECT p.seq FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}) RETURNING key`
+	finish = `DELETE FROM {payloads}
+		WHERE seq IN (SELECT p.seq FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}) RETURNING key`
 	recordFinished  = `UPDATE {ledger} SET processed_at = {stamp} WHERE key {in_list} AND processed_at IS NULL`
 	deletePublished = `DELETE FROM {outputs} WHERE key {in_list}`
 )
@@ -175,9 +179,12 @@ const (
 	release = `UPDATE {payloads} AS p SET owner = NULL,
 		attempts = p.attempts - CASE WHEN ` + outcome + ` IN ('returned', 'exhausted', 'postponed') THEN 1 ELSE 0 END,
 		due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + CAST({4} AS INTEGER)
-			WHEN ` + outcome + ` = 'returned' THEN COALESCE((SELECT min({ms:received_at}, {now}) FROM {ledger} AS l WHERE l.key = p.key), {now}) END,
-		dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END, rejected = ` + outcome + ` = 'rejected',
-		last_error = COALESCE(NULLIF({5}, ''), p.last_error, CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END)
+			WHEN ` + outcome + ` = 'returned'
+				THEN COALESCE((SELECT min({ms:received_at}, {now}) FROM {ledger} AS l WHERE l.key = p.key), {now}) END,
+		dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
+		rejected = ` + outcome + ` = 'rejected',
+		last_error = COALESCE(NULLIF({5}, ''), p.last_error,
+			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END)
 		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
 )
 
@@ -204,8 +211,10 @@ const makeDue = `UPDATE {payloads} SET due_at = max({now}, COALESCE(not_before, 
 		SELECT (SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND p.dead_at IS NULL
 			ORDER BY p.requeued DESC, p.seq LIMIT 1)
 		FROM json_each(?1) AS r
-		WHERE NOT EXISTS (SELECT 1 FROM {payloads} AS a WHERE a.ordering_key = CAST({0} AS INTEGER) AND a.due_at IS NOT NULL)
-		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND ` + isBlocking + `))`
+		WHERE NOT EXISTS (SELECT 1 FROM {payloads} AS a
+			WHERE a.ordering_key = CAST({0} AS INTEGER) AND a.due_at IS NOT NULL)
+		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p
+			WHERE p.ordering_key = CAST({0} AS INTEGER) AND ` + isBlocking + `))`
 
 func orderingKeyList(keys []store.OrderingKey) any {
 	return list(keys, func(k store.OrderingKey) []string { return []string{strconv.FormatInt(int64(k), 10)} })

@@ -76,7 +76,8 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	names, err := store.Get[string](ctx, tx,
 		`SELECT COALESCE(group_concat(name, ' '), '') FROM (SELECT name FROM sqlite_master AS t
-		WHERE type = 'table' AND EXISTS (SELECT 1 FROM sqlite_master AS s WHERE s.type = 'table' AND s.name = t.name || '_upkeep')
+		WHERE type = 'table'
+			AND EXISTS (SELECT 1 FROM sqlite_master AS s WHERE s.type = 'table' AND s.name = t.name || '_upkeep')
 		ORDER BY name)`)
 
 	return strings.Fields(names), err

@@ -24,8 +24,10 @@ func (Engine) OrderingKeys(
 // Requeue makes dead letters and waiting retries due.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx,
-		`UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
-			due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN {now} END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+		`UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL,
+			attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+			due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN {now} END,
+			requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
 		WHERE key {in_list} AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > {now}
 				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > {now}) RETURNING key`, keyList(keys))
 }
@@ -50,7 +52,8 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
 	return tx.Run(ctx,
-		`INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`,
+		`INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now})
+		ON CONFLICT (key, step) DO NOTHING`,
 		key[:], step, result)
 }
 
@@ -97,7 +100,8 @@ func (Engine) Page(
 	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE processed_at IS NULL
-			AND (received_at, key) > (`+moment+`, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			AND (received_at, key) > (`+moment+`, ?1)
+			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY received_at, key LIMIT ?3`, after.Key[:], int64(after.At), limit)
 	case operator.Unpublished:
 		return store.Rows(ctx, tx, store.ScanPosition,
@@ -132,7 +136,8 @@ func (Engine) Search(
 }
 
 // entryState is the state under which Stats counts an event l with message p.
-const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
+const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead'
+	WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
 
@@ -147,7 +152,8 @@ func (Engine) Entries(
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
 			{ms:received_at} * 1000, {ms:processed_at} * 1000,
-			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0),
+			COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
 }
@@ -168,7 +174,9 @@ func (Engine) Counts(
 
 			return err
 		},
-			`SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
+			`SELECT consumer, count(*), max(key)
+			FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3)
+			GROUP BY consumer`,
 			keyAt(s.From), keyAt(s.To), limit)
 		if err != nil {
 			return nil, err
@@ -179,8 +187,10 @@ func (Engine) Counts(
 
 			return rows.Scan(&c.Consumer, &c.Events, &c.Last)
 		},
-			`SELECT l.consumer, count(*), max({ms:processed_at}) * 1000 FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
-				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch') AND processed_at < `+moment+`
+			`SELECT l.consumer, count(*), max({ms:processed_at}) * 1000
+			FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
+				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch')
+				AND processed_at < `+moment+`
 				ORDER BY processed_at, key LIMIT ?3) AS l GROUP BY l.consumer`, int64(s.From), int64(s.To), limit)
 		if err != nil {
 			return nil, err
@@ -242,7 +252,8 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES (?1, CASE WHEN ?2 = '' THEN {now} END, CASE WHEN ?2 <> '' THEN {now} END, NULLIF(?2, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
-			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`,
+			failed_at = COALESCE(excluded.failed_at, u.failed_at),
+			last_error = COALESCE(excluded.last_error, u.last_error)`,
 		duty, failure)
 }
 
@@ -250,7 +261,8 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 // not duties but leases, pauses and notes.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
-		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
+		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep}
+		WHERE owner IS NULL ORDER BY duty`)
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
@@ -264,7 +276,8 @@ func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
 	return store.Rows(ctx, tx, store.ScanExpiry,
-		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80' ORDER BY l.key LIMIT ?3`,
+		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80'
+		ORDER BY l.key LIMIT ?3`,
 		after[:], int64(before), limit)
 }
 
@@ -273,7 +286,8 @@ func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition,
-		`SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l WHERE l.key >= x'80' AND l.processed_at < `+moment+`
+		`SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l
+		WHERE l.key >= x'80' AND l.processed_at < `+moment+`
 		AND (l.processed_at, l.key) > (strftime('%Y-%m-%d %H:%M:%f', CAST(?3 AS INTEGER) / 1000000.0, 'unixepoch'), ?1)
 		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
 }
@@ -296,7 +310,8 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 // PurgeSteps deletes old steps whose events are not on record, oldest first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
-		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`,
+		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key)
+		ORDER BY s.made_at LIMIT ?2)`,
 		int64(before), limit)
 }
 
@@ -305,7 +320,8 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, seq, key FROM {payloads} WHERE seq IN (
 			SELECT seq FROM {payloads} INDEXED BY {:due} WHERE due_at IS NOT NULL AND seq < ?1
-			UNION SELECT seq FROM {payloads} INDEXED BY {:ordering} WHERE ordering_key IS NOT NULL AND dead_at IS NULL AND seq < ?1
+			UNION SELECT seq FROM {payloads} INDEXED BY {:ordering}
+			WHERE ordering_key IS NOT NULL AND dead_at IS NULL AND seq < ?1
 			ORDER BY seq DESC LIMIT ?2)
 		ORDER BY seq DESC`, before, limit)
 }
@@ -315,7 +331,8 @@ func (Engine) ScanMessages(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
 ) ([]operator.Candidate, error) {
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
-			CASE WHEN ?2 = '' THEN 0 ELSE length(message) END, CASE WHEN ?2 = '' THEN true ELSE instr(message, unhex(?2)) > 0 END
+			CASE WHEN ?2 = '' THEN 0 ELSE length(message) END,
+			CASE WHEN ?2 = '' THEN true ELSE instr(message, unhex(?2)) > 0 END
 		FROM {payloads} WHERE key {in_list}`, keyList(keys), hex.EncodeToString(text))
 }
 
@@ -348,7 +365,8 @@ func (Engine) CountBehind(
 ) ([]operator.Blockage, error) {
 	return store.Rows(ctx, tx, operator.ScanBlockage,
 		`SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
-			SELECT 1 FROM {payloads} AS p INDEXED BY {:ordering} WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL LIMIT ?2))
+			SELECT 1 FROM {payloads} AS p INDEXED BY {:ordering}
+			WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL LIMIT ?2))
 		FROM {payloads} AS d WHERE d.key {in_list}`, keyList(keys), limit)
 }
 
@@ -363,8 +381,10 @@ func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 }
 
 const (
-	readEvents  = `SELECT key, {ms:received_at} * 1000, {ms:processed_at} * 1000, consumer, source, event_id, event_type FROM {ledger} AS l `
-	writeEvents = `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+	readEvents = `SELECT key, {ms:received_at} * 1000, {ms:processed_at} * 1000, consumer, source, event_id, event_type
+		FROM {ledger} AS l `
+	writeEvents = `INSERT INTO {ledger}
+		(key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
 
 	asStamp = `strftime('%Y-%m-%d %H:%M:%f', ? / 1000 / 1000.0, 'unixepoch')`
 	asEvent = `(?, ` + asStamp + `, ` + asStamp + `, ?, ?, ?, ?)`
@@ -379,7 +399,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `WITH r (key, messages, stamp, waits_since, last_error) AS (VALUES `,
 		Row:   `(?, ?, ?, ? / 1000, ?)`,
 		Ends: []string{
-			`) INSERT INTO {waiting} (key, stamp, waits_since, last_error) SELECT key, stamp, waits_since, last_error FROM r
+			`) INSERT INTO {waiting} (key, stamp, waits_since, last_error)
+				SELECT key, stamp, waits_since, last_error FROM r
 				WHERE stamp IS NOT NULL AND NOT EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = r.key)`,
 			`) INSERT INTO {outputs} (key, messages) SELECT key, messages FROM r WHERE true ON CONFLICT DO NOTHING`,
 		},
@@ -391,9 +412,11 @@ var copying = map[operator.Part]operator.CopyStatements{
 	},
 	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
-		Read: `SELECT key, queue, ordering_key, due_at * 1000, attempts, dead_at * 1000, last_error, not_before * 1000, rejected, message
+		Read: `SELECT key, queue, ordering_key, due_at * 1000, attempts, dead_at * 1000, last_error,
+				not_before * 1000, rejected, message
 			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,
-		Write: `INSERT INTO {payloads} (key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
-		Row:   `(?, ?, ?, ? / 1000, ?, ? / 1000, ?, ? / 1000, ?, ?)`,
+		Write: `INSERT INTO {payloads}
+			(key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row: `(?, ?, ?, ? / 1000, ?, ? / 1000, ?, ? / 1000, ?, ?)`,
 	},
 }

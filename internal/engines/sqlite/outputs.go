@@ -40,7 +40,8 @@ func (Engine) ReplaceOutputs(
 		key[:], o.Encoded, o.Stamp)
 	if err == nil && n == 1 {
 		err = tx.Run(ctx,
-			`UPDATE {waiting} SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
+			`UPDATE {waiting}
+			SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
 			WHERE key = ?1`, key[:], o.Waits, lastError)
 	}
 
@@ -57,7 +58,8 @@ func (Engine) DeleteOutputs(ctx context.Context, tx *store.Tx, rows []store.Outp
 // describeWaiting returns the columns of [store.ScanWaiting] for the rows w that wait.
 const describeWaiting = `SELECT w.key, w.stamp, l.consumer, l.source, l.event_id, w.waits_since * 1000,
 		COALESCE(p.last_error, w.last_error, ''), p.key IS NOT NULL
-	FROM {waiting} AS w CROSS JOIN {ledger} AS l ON l.key = w.key LEFT JOIN {payloads} AS p ON p.key = w.key WHERE w.waits_since IS NOT NULL `
+	FROM {waiting} AS w CROSS JOIN {ledger} AS l ON l.key = w.key LEFT JOIN {payloads} AS p ON p.key = w.key
+	WHERE w.waits_since IS NOT NULL `
 
 // WaitingOutputs returns a page of the outputs that wait to be published, oldest first.
 func (Engine) WaitingOutputs(

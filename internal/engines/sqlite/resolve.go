@@ -69,8 +69,10 @@ func (Engine) ScanDeadLetters(
 	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 ) ([]operator.Candidate, error) {
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
-			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END, CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
-		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
+			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END,
+			CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
+		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2)
+		ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
 		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
 }
 
@@ -78,7 +80,8 @@ func (Engine) ScanDeadLetters(
 // ON of ON CONFLICT as part of a join.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
 	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result, made_at)
-		SELECT unhex({0}), {1}, unhex({2}), {now} FROM json_each(?1) AS r WHERE true ON CONFLICT (key, step) DO NOTHING`,
+		SELECT unhex({0}), {1}, unhex({2}), {now} FROM json_each(?1) AS r WHERE true
+		ON CONFLICT (key, step) DO NOTHING`,
 		list(steps, func(s operator.EventStep) []string {
 			return []string{s.Key.Hex(), s.Name, hex.EncodeToString(s.Result)}
 		}))
