@@ -1,4 +1,5 @@
-// Package routed learns from the linked version of Watermill which values its router puts into a message's context.
+// Package routed learns from the linked version of Watermill which values its router puts into a message's context. It
+// also tells whether a message has been acked or nacked, and whether a router has taken a handler's returned messages.
 package routed
 
 import (

@@ -85,7 +85,8 @@ type Durations struct {
 	Silence time.Duration
 	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
 	UpkeepRetry time.Duration
-	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. It is also the plugin's Grace.
+	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. Resign is also the value of
+	// plugin.Routers.Grace.
 	Resign time.Duration
 	// AutocommitPause is how long heartbeats and the lease use explicit transactions after a run in autocommit mode has
 	// failed. A slow run costs a connection, and a pool that sets a role in each transaction fails every run.

@@ -150,9 +150,9 @@ type Publication struct {
 	Messages         []*message.Message
 }
 
-// keptMarker begins outputs that have publications, and is followed by keptVersion. To [DecodeMessages] it is a message
-// with an impossible length. So a version without inbox.Publisher fails on these outputs, instead of sending the
-// publications to its handler's topic or acking without them.
+// keptMarker begins outputs that have publications, and is followed by keptVersion. [DecodeMessages] reads the marker
+// as a message with an impossible length. So a version without inbox.Publisher fails on these outputs, instead of
+// sending the publications to its handler's topic or acking without them.
 var keptMarker = bytes.Repeat([]byte{0xff}, 8)
 
 const keptVersion = 1

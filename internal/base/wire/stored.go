@@ -205,8 +205,9 @@ type Resolution struct {
 
 	Handled bool `json:"handled,omitempty"`
 
-	// Finished is set if the action did not give the event up: it was an edit, or the erasure of an event that was
-	// already processed or given up. Earlier versions therefore ignore edits.
+	// Finished is set for an edit, and for the erasure of an event that was already processed or given up. In both
+	// cases, the action itself has not given the event up. Because an edit sets this field, earlier versions ignore
+	// edits.
 	Finished bool `json:"finished,omitempty"`
 
 	// These fields come from the deleted message.

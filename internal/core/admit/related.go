@@ -68,7 +68,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 			store.ErrInFlight, setup.Event)
 	}
 
-	// around is origin, unless the message has since passed through an in-memory Pub/Sub; then it is nil.
+	// around is the dispatched attempt inside which this call runs. It equals origin, or is nil if the message has
+	// since passed through an in-memory Pub/Sub.
 	around, isInside := position.Dispatched()
 	// A part split from the dispatched message is also inside its attempt, and so is that message in another inbox.
 	if isInside {

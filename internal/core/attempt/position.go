@@ -227,7 +227,7 @@ var ErrOuterWrite = errors.New("the handler wrote to the transaction of another 
 
 // Nesting is a call of a handler inside the transactions that other attempts have open for the same message.
 type Nesting struct {
-	hosts []*Attempt
+	hosts []*Attempt // those other attempts
 	wrote atomic.Bool
 }
 
@@ -247,7 +247,8 @@ func (a *Attempt) BeginNesting(ctx context.Context, msg *message.Message) (n *Ne
 	return n
 }
 
-// DeferHosts tells the attempts around a that their handler has not run, because a's inbox has the event in its queue.
+// DeferHosts tells the hosts of this attempt (see forEachHost) that their handler has not run, because this attempt's
+// inbox has the event in its queue.
 func (a *Attempt) DeferHosts(ctx context.Context, msg *message.Message) {
 	a.forEachHost(ctx, msg, func(host *Attempt) { host.deferred.Store(true) })
 }

@@ -27,7 +27,7 @@ type State struct {
 	CommittedBy Opener // the code that has committed the event's effects in this attempt
 	Collides    bool   // the event is on record with another payload
 	Held        bool   // the message has to be stored behind earlier messages of its ordering key
-	Unsent      bool   // the event is committed, but its kept messages could not be published
+	Unsent      bool   // the event is committed, but its messages of inbox.Publisher could not be published
 
 	Err      error // the last error that the inbox saw
 	Reported bool  // the Failed hook has been called

@@ -70,7 +70,8 @@ func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 }
 
 // AwaitTurn implements [process.Scheduler]. It leaves the waiting to the queue, so that the messages of an ordering key
-// can share a transaction. A part that a middleware has split from a message has no ticket of its own.
+// can share a transaction. A part that a middleware has split from a message has no ticket of its own, so it waits here
+// for the predecessor of the whole message.
 func (b *Batches) AwaitTurn(c *process.Call) bool {
 	ticket := ordering.FromContext(c.Context)
 	if !c.IsDispatched() && !ticket.BelongsTo(c.Message) {
@@ -117,7 +118,8 @@ func (b *Batches) plan() (slots, size int) {
 	connections, spare := b.budget.allowance(b.p.DB.Pool.Stats(), b.slotsInUse)
 
 	slots, size = b.scheduler.plan(connections, b.inFlight())
-	// If batches save little, leaving the pool's reserve idle would make them slower than no batching.
+	// If batches save little, leaving the pool's reserve idle would make them slower than no batching. So the handler
+	// also gets the spare connections of that reserve.
 	if slots == connections && b.scheduler.savesLittle(size) {
 		slots += spare
 	}
@@ -180,7 +182,8 @@ func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 	b.waiting = append(b.waiting, w)
 	b.mu.Unlock()
 
-	// Publishing and the function of inbox.Batch come after the handler, so the next message could get ahead of them.
+	// Publishing and the function of inbox.Batch come after the handler, so the ordering key's next message could get
+	// ahead of them. Without either, the subscriber may dispatch that message now.
 	nextCouldOvertake := c.MayHaveOutputs || c.HasPublished() || b.collects.Load()
 	if !nextCouldOvertake {
 		c.Ticket.DispatchNext()
@@ -319,7 +322,7 @@ func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 			rest = append(rest, w)
 		default:
 			b.running[w.call.Event.Key] = w
-			batch[ticket.Outcome()] = !w.call.HasPublished()
+			batch[ticket.Outcome()] = !w.call.HasPublished() // see errPublishes
 			waiters = append(waiters, w)
 			last = w.alone || len(waiters) == size
 		}

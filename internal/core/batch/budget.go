@@ -24,9 +24,11 @@ type connectionBudget struct {
 	quiet    int   // see quietTransactions
 }
 
-// allowance returns how many connections a handler may use, including the connections that it holds. It gets whatever
-// the other handlers do not use, but at least an equal share. If nobody else has needed the reserve lately, spare is
-// the reserve without its last connection, which handlers never take.
+// allowance returns how many connections a handler may use, including the connections that it holds. held is the number
+// of those connections. The handler gets whatever the other handlers do not use, but at least an equal share.
+//
+// spare is how many further connections the handler may borrow from the reserve. It is 0 unless nobody has waited for
+// the pool lately and no other batching handler holds a connection. The reserve's last connection is never lent.
 func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, spare int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -143,8 +143,8 @@ func (r *batch) setWrote(m *process.Member, wrote bool) {
 }
 
 // unclaim is called after the batch has failed. A handler that has committed the transaction by itself has also
-// committed the claims of members for which nothing was written. unclaim makes these events unprocessed again. They are
-// lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
+// committed the claims of members for which nothing was written. unclaim makes these events unprocessed again. The
+// events are lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
 func (r *batch) unclaim() error {
 	var keys []identity.Key
 
@@ -158,6 +158,7 @@ func (r *batch) unclaim() error {
 
 	r.writesMu.Unlock()
 
+	// The stamp identifies the rows that this transaction has claimed. Without a stamp, Unclaim cannot find them.
 	if r.Store.Stamp == "" || len(keys) == 0 {
 		return nil
 	}

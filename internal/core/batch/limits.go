@@ -13,7 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// maxHold stops a batch whose handlers are far slower than predicted, unless most of them have run.
+// maxHold is the total time in handlers after which a batch is stopped, because its handlers are far slower than
+// predicted. A batch continues if most of its handlers have already run.
 const maxHold = time.Second
 
 var errOversized = errors.New("the batch would take too long or have too many subtransactions")

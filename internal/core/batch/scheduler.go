@@ -119,6 +119,8 @@ type record struct {
 	lostTo float64       // the winner's throughput in that trial
 }
 
+// isDue reports whether the strategy's next trial may start. The pause must be over. In addition, the last trial's cost
+// must be repaid, or the incumbent's current rate must differ from lostTo by more than changeFactor.
 func (r *record) isDue(busyTime time.Duration, rate float64) bool {
 	changed := rate > changeFactor*r.lostTo || changeFactor*rate < r.lostTo
 
@@ -283,7 +285,9 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
 
 		return s.incumbent == single || (hasBatches && (areSmall || couldWin))
-	default: // without a queue, wide forms no batches, and would win a tie that says nothing about the next burst
+	default:
+		// The candidate is wide. Without a queue it forms no batches, and would win a tie with single that says nothing
+		// about the next burst.
 		return s.incumbent != single || p.inFlight > 2*s.connections*p.transactions
 	}
 }
@@ -326,7 +330,9 @@ func (s *scheduler) judgeTrial() strategy {
 	challenger.pause = min(max(minTrialPause, affordable, 2*challenger.pause), maxTrialPause[s.challenger])
 	challenger.due = s.busyTime + challenger.pause
 
-	if s.challenger != single { // a wrong verdict must not keep batching slower than no batching for long
+	// If a batching strategy has lost, its next trial also waits until this trial's cost is repaid. The strategy single
+	// is exempt, because a wrong verdict must not keep batching slower than no batching for long.
+	if s.challenger != single {
 		challenger.repaid = s.busyTime + min(affordable, maxCostlyTrialPause)
 		challenger.lostTo = toBeat
 	}

@@ -250,7 +250,8 @@ func (o *observer) notePoisoned() {
 
 	o.found |= PoisonQueue
 
-	// Without the mark, PoisonQueue has taken only a part that was split from the message.
+	// PoisonQueue writes its reason into the metadata of the message that it takes. If this message has no reason,
+	// PoisonQueue has taken only a part that was split from it.
 	if _, marked := o.msg.Metadata[routed.PoisonReasonKey]; marked {
 		o.poisoned = true
 		o.member.Abandon()

@@ -88,7 +88,8 @@ func timesOutInOutage(msg *message.Message, outside stack) bool {
 		return false
 	}
 
-	// A subscriber of the inbox counts no attempt in an outage, but a PoisonQueue takes the message first.
+	// Behind a subscriber of the inbox, the timeout is harmless, because that subscriber counts no attempt in an
+	// outage. A PoisonQueue, however, takes the message before the subscriber learns of the failure.
 	_, dispatched := attempt.From(msg.Context()).Dispatched()
 
 	return !dispatched || outside.parts.Has(PoisonQueue)

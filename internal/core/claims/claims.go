@@ -2,7 +2,8 @@
 // unless an ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses
 // [process.Insert] instead.
 //
-// On MySQL, no handler may run in a transaction that has read the steps, see former.go.
+// On MySQL, no handler may run in a transaction that has read the table of steps, in which inbox.Once saves its
+// results. WithFormer.followFormer gives the reasons.
 package claims
 
 import (
@@ -100,7 +101,9 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 		keys[i] = m.Call.Event.Key
 	}
 
-	err := t.Session.ReleaseSpare() // the claim has locked these rows
+	// End the spare savepoint (see [store.SpareKeeper]) first. The claim has locked these rows outside that savepoint,
+	// and deleting them inside it can cost more.
+	err := t.Session.ReleaseSpare()
 	if err == nil {
 		err = first.DB().Ledger.DeleteMessages(ctx, t.Store, keys)
 	}
@@ -109,8 +112,8 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 		return first.Call.Wrap(ctx, "completing", err)
 	}
 
-	// The attempts learn of the deletion before the commit. Afterwards, a renewal of the lease would not find the
-	// message.
+	// Tell the attempts of the deletion before the commit. After the commit, a renewal of the lease does not find the
+	// message, and must not take that for a lost lease.
 	for _, m := range finished {
 		if err := m.Call.BeginDeletion(); err != nil {
 			return m.Call.Wrap(ctx, "completing", err)

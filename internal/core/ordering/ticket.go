@@ -62,7 +62,7 @@ var Unordered = func() *Ticket {
 // Start returns the ticket that precedes the first message of a key.
 func Start(key string) *Ticket { return &Ticket{key: key, own: Unordered.own} }
 
-// Next returns the ticket for the following message. Unordered.Next() is the first ticket of a key without a name.
+// Next returns the ticket for the following message. A key's first message gets Start(key).Next().
 func (t *Ticket) Next() *Ticket { return &Ticket{key: t.key, predecessor: t.own, own: newOutcome()} }
 
 // Key returns the message's ordering key, or "".

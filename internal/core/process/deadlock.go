@@ -18,8 +18,9 @@ import (
 // and its attempt fails. A slow handler takes its time; it runs again, and its consumer gets enough time from then on.
 
 const (
-	// blockingChecks is how many pings in a row must find the transaction unused and in demand. With the default idle
-	// limit they take at most 45 s, so a waiting statement outlives MySQL's default lock wait timeout of 50 s.
+	// blockingChecks is how many pings in a row (see keepAlive) must find that the handler does not use the transaction
+	// while others wait for it. With the default idle limit, these pings take at most 45 s, so a waiting statement
+	// outlives MySQL's default lock wait timeout of 50 s.
 	blockingChecks = 3
 
 	// After a handler has proved slow, its consumer may block others for slowMargin times that handler's duration.
@@ -72,7 +73,8 @@ func (t *Transaction) checkForDeadlock() bool {
 	return w.rolledBack
 }
 
-// mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit.
+// mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit. The other
+// limits are inbox.WithTxTimeout, and package bypass's watch over a statement on the pool.
 func (t *Transaction) mayRollBack(m *Member) bool {
 	return m != nil && m.Open() && t.Session.CanGiveWay() && t.p.Timeout == 0 && !t.handler.IsWatched()
 }
@@ -116,8 +118,9 @@ func (t *Transaction) judgeRollback() {
 		c.consumer.throttle.beginLongestPhase()
 	}
 
-	// A handler with the sql.Tx itself may have been using it unseen, and then also returns at once. So it counts as
-	// slow, but its attempt fails if it returns at once after a further rollback.
+	// A handler with the sql.Tx itself may have been using it unseen, and then also returns at once. So such a handler
+	// counts as slow at the call's first rollback. It counts as deadlocked only if it returns at once after a further
+	// rollback.
 	if !t.deadlocked || t.Session.IsExposed() {
 		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
 		t.deadlocked = t.deadlocked && c.settings.rolledBack

@@ -77,7 +77,8 @@ func (t *Transaction) ping() {
 }
 
 // wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be
-// repeated.
+// repeated. Either the server's idle limit has ended it, or it was rolled back for others that waited, and the handler
+// has not proved to be deadlocked.
 func (t *Transaction) wasCutShort() bool {
 	return t.hitIdleLimit() || (t.Session.HasGivenWay() && !t.deadlocked)
 }

@@ -89,7 +89,8 @@ func (m *Member) interruptible(parent context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
 	m.transaction.Session.SetInterrupt(cancel)
 
-	if parent.Done() != nil && !m.StoreTx().Batch { // the context of a batch ends by itself
+	// A parent that can end keeps ctx in memory until EndContexts cancels ctx. The context of a batch ends by itself.
+	if parent.Done() != nil && !m.StoreTx().Batch {
 		m.Call.interrupts = append(m.Call.interrupts, cancel)
 	}
 

@@ -132,7 +132,9 @@ func (m *Member) Result() attempt.Result {
 
 		r.Collides = m.collides()
 		r.Saved = outputs
-		if m.Call.MayHaveOutputs { // otherwise an earlier version of the handler has returned them
+
+		// If the handler has no publisher now, any saved returned messages come from an earlier version of the handler.
+		if m.Call.MayHaveOutputs {
 			r.Outputs = outputs.Returned
 		}
 	}

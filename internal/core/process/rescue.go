@@ -61,8 +61,8 @@ func (t *Transaction) RescueOutputs() {
 }
 
 // mayHideCommit reports whether a commit could have escaped the session: the end of ctx has closed the connection, or a
-// statement was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's
-// commit.
+// statement was unusual enough to engage the [store.Guard]. It returns false if the transaction has no stamp to
+// identify its claims, because only the stamp tells such a commit from another transaction's commit.
 func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 	if t.Store.Stamp == "" {
 		return false

@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Step has the fields of inbox.Step, which documents them.
+// Step is a timed part of the work on events, such as the claim or the commit. It is unrelated to the steps of
+// inbox.Once. It has the fields of inbox.Step, which documents them.
 type Step struct {
 	Name     string
 	Start    time.Time

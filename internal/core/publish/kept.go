@@ -27,11 +27,12 @@ type Failures map[Destination]error
 // ErrBlocked marks a destination in [Failures] that has failed for an earlier event.
 var ErrBlocked = errors.New("an earlier event's message has failed")
 
-// PublishKept publishes one publication of a committed event, and does not change it. It skips the destinations in
-// failed, and adds a destination that fails. Messages that were read from the database get the values of ctx. For
-// limit, see [CancelAfter].
+// PublishKept publishes one publication that a committed event's transaction has kept (see [Keeper]), and does not
+// change the publication. It skips the destinations in failed, and adds a destination that fails. Messages that were
+// read from the database get the values of ctx. For limit, see [CancelAfter].
 //
-// It returns the publication for a later attempt, or nil if the messages are published and are not a reply.
+// It returns the publication for a later attempt if the publication was skipped, has failed or is a reply (see
+// [IsReply]). Otherwise it returns nil.
 func (ps *Publishers) PublishKept(
 	ctx context.Context, ev identity.Event, p wire.Publication, limit time.Duration, failed Failures,
 ) (left *wire.Publication, err error) {

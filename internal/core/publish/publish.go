@@ -19,8 +19,9 @@ import (
 
 // Keeper is the transaction of a handler.
 type Keeper interface {
-	// Keep stores a publication with the handler's event. It returns false if the handler has already committed, and
-	// an error if the handler has already failed.
+	// Keep stores a publication with the handler's event. It returns false if the messages are to be published at once,
+	// because the handler has already committed or its transaction was abandoned. It returns an error if the handler
+	// has already failed.
 	Keep(p wire.Publication) (kept bool, err error)
 }
 

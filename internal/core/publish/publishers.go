@@ -60,7 +60,7 @@ func (ps *Publishers) Add(name string, broker message.Publisher) (*Publisher, er
 	return ps.byName[name], nil
 }
 
-// Names returns the names of the open publishers, in order.
+// Names returns the names of the open publishers, sorted.
 func (ps *Publishers) Names() (names []string) {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()

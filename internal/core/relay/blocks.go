@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// blocks has the causes with which destinations have failed in one pass.
+// blocks has the causes with which destinations have failed in one [pass] of Inbox.Run over the unpublished outputs.
 //
 // After a failure, later events must wait if the broker is down, to keep their order. They must not wait if the broker
 // rejects only that message. No publisher tells which is the case, so the pass compares errors: a new error blocks all

@@ -28,7 +28,9 @@ func hashProgram(path string) uint32 {
 }
 
 // mayAdopt reports whether this process may resend the outputs that its program has saved for a consumer which it does
-// not know. It returns false just after a database outage, when even live processes have no recent heartbeat.
+// not know. That requires a process without inbox.Plugin, a program with a name, and that no live process runs the
+// consumer. The last condition cannot be checked just after a database outage, when even live processes have no recent
+// heartbeat, so mayAdopt then returns false.
 func (p *pass) mayAdopt(consumer string) bool {
 	return !p.HasPlugin() && program() != 0 && !heartbeat.IsRun(p.processes, consumer) && p.DB.Outages.SinceOutage() > 0
 }

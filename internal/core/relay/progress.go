@@ -16,6 +16,9 @@ import (
 )
 
 // progress is what this process knows about the outputs of one commit.
+//
+// The deliveries of an event take turns at publishing, see takeTurn. The stamp of the outputs tells their commit from
+// another commit of the same event.
 type progress struct {
 	event  store.Event
 	shard  *store.DB // nil: the event's shard key decides
@@ -55,8 +58,8 @@ func newProgress(outputs wire.Outputs) *progress {
 }
 
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of
-// them. isFirst reports that left consists of the messages of d.Outputs. If the other delivery makes no progress, both
-// publish.
+// them. isFirst reports that left consists of the messages of d.Outputs, and not of the messages that an earlier
+// delivery has left in memory. If the other delivery makes no progress, both publish.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -246,8 +249,9 @@ func (p *progress) noteResult(result publish.Result) {
 
 	switch {
 	case errors.Is(result.Err, publish.ErrRefused) && p.left.HasStamp() && p.turn == nil:
-		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take
-		// the event.
+		// The broker has refused the messages, so waiting cannot help. Turn them into a publication of inbox.Publisher:
+		// they then fail inside the middleware, where a PoisonQueue can take the event. This is not done for outputs
+		// that an earlier version has stored, or while a delivery has the turn.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
 		p.dropReturned()
 	case p.left.Routed == nil:
@@ -299,9 +303,9 @@ func (p *progress) dropReturned() {
 	p.changes++
 }
 
-// dropPublished removes the calls that known lacks, because these calls have succeeded. A call stays if known has any
-// of its UUIDs: returned messages may have become a publication, and a middleware may have added or removed messages
-// before that.
+// dropPublished removes the calls of publishers that are missing from known, which is what this process had left to
+// publish. These calls have succeeded. A call stays if known has any of its UUIDs: returned messages may have become a
+// publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&

@@ -52,13 +52,14 @@ type Relay struct {
 	warned       bool
 }
 
-// Stamp marks the outputs of a new commit.
+// Stamp gives the outputs of a new commit a random number that identifies the commit, and records the program.
 func Stamp(o *wire.Outputs) {
 	o.Stamp = 1 + rand.Int64N(math.MaxInt64)
 	o.Program = program()
 }
 
-// Row returns the row that stores outputs.
+// Row returns the row that stores outputs. The row waits, which means that Inbox.Run is to resend it, if it has
+// returned messages that have failed, or a publication that is not a reply. Outputs without a stamp never wait.
 //
 // Returned messages count as waiting for a resend only after a known failure. Until then the broker's redelivery is
 // responsible for them, and after a crash nobody could tell whether the router had published them.
@@ -172,7 +173,7 @@ func (r *Relay) publishKept(
 		left := call(publication)
 		if left != nil {
 			staying = append(staying, *left)
-		} else if len(staying) == 0 {
+		} else if len(staying) == 0 { // no call so far has to stay saved, so exactly the later calls are left
 			r.withLock(func() { p.noteKept(outputs.Kept[i+1:]) })
 		}
 	}

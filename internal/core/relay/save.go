@@ -243,8 +243,9 @@ func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, s
 	return nil
 }
 
-// noteSave logs once when saving has failed for so long that Inbox.Run may repeat messages. If the pool is closed, the
-// inbox is no longer in use, and its timer stops.
+// noteSave logs once when saving has failed for so long that Inbox.Run may repeat messages. It does not log during a
+// database outage. If the pool is closed, the inbox is no longer in use, so noteSave forgets all progress, which stops
+// the timer.
 func (r *Relay) noteSave(err error) {
 	switch {
 	case err == nil:

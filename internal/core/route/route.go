@@ -33,6 +33,7 @@ type Statements struct {
 func (r *Statements) Route(ctx context.Context) (join.Route, error) {
 	innermost := attempt.From(ctx)
 
+	// own is the nearest position that belongs to this inbox, or at which the context has left its transaction.
 	own := innermost.Enclosing(func(p *attempt.Position) bool { return p.Detached || r.owns(p.Attempt.DB) })
 
 	detached := innermost.Detached || (own != nil && own.Detached)
@@ -98,7 +99,9 @@ type Messages struct {
 func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	innermost := attempt.From(msg.Context())
 
-	var member *process.Member // read once, because the transaction may end meanwhile
+	// own is the nearest position that belongs to this inbox, or at which the context has left its transaction. The
+	// search also sets member, which must be read only once, because the transaction may end meanwhile.
+	var member *process.Member
 
 	own := innermost.Enclosing(func(p *attempt.Position) bool {
 		member = process.MemberAt(p)
@@ -140,7 +143,8 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *
 }
 
 // warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no
-// transaction. That is correct for the middlewares in front of the handler.
+// transaction. It does not warn if the message may come from a middleware in front of the handler, such as PoisonQueue,
+// which is right to publish without a transaction.
 func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
 	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[routed.PoisonReasonKey] != "" {
 		return

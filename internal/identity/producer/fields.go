@@ -36,7 +36,7 @@ func Header(metadata map[string]string, name string) string {
 
 type header struct{ name, value string }
 
-// foldHeaders indexes headers by their folded names, and leaves out placeholders.
+// foldHeaders indexes headers by their folded names, and leaves out unset values, see [identity.IsPlaceholder].
 func foldHeaders(metadata map[string]string) map[string]header {
 	folded := make(map[string]header, len(metadata))
 
