@@ -65,9 +65,12 @@ func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx
 
 var errNeedsTx = errors.New("the work needs a transaction")
 
+// autocommits reports whether tx comes from withoutTx, so that its statements are committed one by one.
+func (tx *Tx) autocommits() bool { return tx.SQL == nil }
+
 // RequireAtomic returns an error if statements are committed one by one. [DB.Autocommit] then begins a transaction.
 func (tx *Tx) RequireAtomic() error {
-	if tx.SQL == nil {
+	if tx.autocommits() {
 		return errNeedsTx
 	}
 
@@ -76,7 +79,7 @@ func (tx *Tx) RequireAtomic() error {
 
 // execText sends a statement that is not prepared for the pool.
 func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
-	if tx.SQL != nil {
+	if !tx.autocommits() {
 		return tx.SQL.ExecContext(ctx, statement, args...)
 	}
 
@@ -93,7 +96,7 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 
 // queryText sends a query that is not prepared for the pool.
 func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
-	if tx.SQL == nil {
+	if tx.autocommits() {
 		return tx.Conn.QueryContext(ctx, statement, args...)
 	}
 

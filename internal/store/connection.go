@@ -47,8 +47,10 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 	db.prepare(ctx)
 
 	pool := db.Pool.Stats()
+	inboxOwnsTx := limits != nil
+
 	connect := db.connect
-	if limits != nil {
+	if inboxOwnsTx {
 		connect = db.connectForInbox
 	}
 
@@ -97,7 +99,8 @@ func (db *DB) beginOn(
 	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
 	tx.inMemory = db.isInMemory(ctx, conn.Conn)
 
-	if limits != nil {
+	inboxOwnsTx := limits != nil
+	if inboxOwnsTx {
 		tx.ShardKey = limits.ShardKey
 		tx.hasGrace = tx.inMemory
 	}
@@ -126,10 +129,11 @@ func (db *DB) beginOn(
 func (tx *Tx) abandon(ctx context.Context, err error) error {
 	db := tx.db
 	conn := tx.Conn
+	begun := tx.SQL != nil
 	cancelledInMemory := tx.inMemory && ctx.Err() != nil
 
 	switch meaning := db.Engine.ClassifyError(err); {
-	case errors.Is(err, ErrUnsafeSetup) && tx.SQL == nil:
+	case errors.Is(err, ErrUnsafeSetup) && !begun:
 		_ = conn.Close()
 
 		tx.stopInterrupter()
@@ -139,12 +143,12 @@ func (tx *Tx) abandon(ctx context.Context, err error) error {
 		tx.End(err)
 
 		return err
-	case tx.SQL != nil && (meaning == Conflict || meaning == Locked || cancelledInMemory):
+	case begun && (meaning == Conflict || meaning == Locked || cancelledInMemory):
 		// The connection is intact, so it returns to the pool.
 		tx.End(err)
 
 		return fmt.Errorf("%w: %w", errNoTransaction, err)
-	case tx.SQL != nil:
+	case begun:
 		_ = tx.SQL.Rollback()
 
 		// The connection works and the error is unknown, so the server has not understood the set-up statement.

@@ -32,6 +32,9 @@ type IdleConn struct {
 	driverConn any
 }
 
+// unknownBackend is the [IdleConn].TxBackend of a transaction whose id on the server is unknown.
+const unknownBackend = -1
+
 // IdleLimiter is a dialect whose server can end a transaction for being idle.
 type IdleLimiter interface {
 	// Ping restarts the idle limit.
@@ -58,7 +61,9 @@ func (db *DB) isBusy(driverConn any) (busy, known bool) {
 func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not idle
 		busy, known := tx.db.isBusy(driverConn)
-		called = !busy && tx.openResults.Load() == 0 && (known || !isExposed())
+		mayHaveResult := busy || tx.openResults.Load() != 0 || (!known && isExposed())
+
+		called = !mayHaveResult
 		if called {
 			fn(IdleConn{Tx: tx, driverConn: driverConn})
 		}
@@ -136,7 +141,7 @@ func (tx *Tx) OnOtherConn(ctx context.Context, fn func(conn IdleConn)) error {
 	defer conn.Close()
 
 	return tx.db.onDriverConn(conn, func(driverConn any) error {
-		fn(IdleConn{Tx: tx, TxBackend: cmp.Or(tx.backendID.Load(), -1), driverConn: driverConn})
+		fn(IdleConn{Tx: tx, TxBackend: cmp.Or(tx.backendID.Load(), unknownBackend), driverConn: driverConn})
 
 		return nil
 	})

@@ -60,12 +60,14 @@ type LockingClaimer interface {
 func (db *DB) PrepareClaim(
 	ctx context.Context, order []OrderingKey, shardKey ShardKey, alone bool,
 ) (held HeldKeys, inClaim bool, err error) {
-	engine, locks := db.Engine.(LockingClaimer)
-	if !locks {
+	engine, needsOtherStatement := db.Engine.(LockingClaimer)
+	if !needsOtherStatement {
 		return nil, true, nil
 	}
 
-	if statement := engine.ClaimUnlessHeld(db.connectionOf(nil)); statement != "" && alone && shardKey == nil {
+	statement := engine.ClaimUnlessHeld(db.connectionOf(nil))
+	serverHasStatement := statement != ""
+	if serverHasStatement && alone && shardKey == nil {
 		db.prepareAlso(ctx, statement)
 
 		return nil, true, nil

@@ -151,7 +151,8 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 // probeSince probes unless a probe has succeeded since t, and reports whether the database is available. The caller
 // holds the probing lock.
 func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
-	if !o.lastSuccess.Before(t) {
+	succeededSince := !o.lastSuccess.Before(t)
+	if succeededSince {
 		return true
 	}
 
@@ -207,7 +208,7 @@ func (o *Outages) markUnavailable(err error) {
 		return
 	}
 
-	if o.db.shard != "" {
+	if o.db.isNamedShard() {
 		advice.ShardOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
 	} else {
 		advice.DatabaseOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
@@ -280,7 +281,10 @@ func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.g
 // has replaced counts as available, so that its outage ends.
 func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
 	if o.db.IsSharded() {
-		if _, err := o.db.cluster.readTopology(ctx, 0); err != nil || o.db.HasShards() || o.db.IsRetired() {
+		const noCache = 0
+
+		_, err := o.db.cluster.readTopology(ctx, noCache)
+		if err != nil || o.db.HasShards() || o.db.IsRetired() {
 			return err
 		}
 	}

@@ -165,7 +165,7 @@ func (o *Outages) prepareProbe(e evidence) {
 		o.needsSpace.Store(true)
 	}
 
-	if o.db.shard != "" { // statements for an unavailable shard would wait in the proxy, and use up the pool
+	if o.db.isNamedShard() { // statements for an unavailable shard would wait in the proxy, and use up the pool
 		o.needsProbe.Store(true)
 	}
 }

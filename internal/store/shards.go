@@ -160,6 +160,10 @@ func (db *DB) HomeKey() ShardKey {
 // HasShards reports whether db is a sharded inbox as a whole.
 func (db *DB) HasShards() bool { return db.cluster != nil && db.cluster.root == db }
 
+// isNamedShard reports whether db is one shard of a sharded server. If a sharded inbox runs on an ordinary server, its
+// only shard has no name.
+func (db *DB) isNamedShard() bool { return db.shard != "" }
+
 // IsRetired reports whether db is a shard that resharding has replaced.
 func (db *DB) IsRetired() bool {
 	return db.IsSharded() && !db.HasShards() && !slices.Contains(db.cluster.topology.Load().shards, db)
@@ -286,8 +290,10 @@ func (db *DB) ShardOf(ctx context.Context, keys ...ShardKey) (*DB, error) {
 
 // pinnedShard returns the shard to which a transaction is pinned, or "".
 func (db *DB) pinnedShard(ctx context.Context, limits *Limits) (string, error) {
+	routed := limits == nil || limits.ShardKey != nil // a handler's transaction has no limits, and is always routed
+
 	switch {
-	case !db.IsSharded() || limits == nil || limits.ShardKey != nil:
+	case !db.IsSharded() || routed:
 		return "", nil
 	case db.IsRetired():
 		return "", ErrResharded

@@ -269,11 +269,12 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 // prepared returns the prepared form of a statement, or nil if the statement has to be sent as text.
 func (tx *Tx) prepared(statement string) *sql.Stmt {
 	stmts := tx.db.prepared.Load()
-	if stmts == nil || tx.SQL == nil {
+	if stmts == nil || tx.autocommits() {
 		return nil
 	}
 
-	if tx.Inline != nil && tx.ShardKey == nil { // the engine wants inlined arguments; see Tx.Inline
+	routed := tx.ShardKey != nil
+	if tx.Inline != nil && !routed { // the engine wants inlined arguments; see Tx.Inline
 		return nil
 	}
 

@@ -37,7 +37,12 @@ func (t Tables) areNamedIn(statement string) bool {
 // since the transaction asked for it, and no connection becomes free before ctx ends. The pool's statistics do not tell
 // who is still waiting. Background work does not count.
 func (tx *Tx) BlocksPool(ctx context.Context) bool {
-	if _, all := tx.db.poolInUse(); !all || tx.db.serviceWaits(tx.db.Pool.Stats()) == tx.poolWaits {
+	if _, all := tx.db.poolInUse(); !all {
+		return false
+	}
+
+	somebodyWaited := tx.db.serviceWaits(tx.db.Pool.Stats()) != tx.poolWaits
+	if !somebodyWaited {
 		return false
 	}
 

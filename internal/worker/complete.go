@@ -32,6 +32,13 @@ type completion struct {
 	reported bool          // the Failed hook has already been called
 }
 
+// isAckedFailure reports whether the router has acked the message although its handler has failed and has committed
+// nothing, as happens behind a poison queue. The outcome is then Done, but the event does not stay on record.
+func (c completion) isAckedFailure() bool { return c.Forgets }
+
+// isSuccess reports whether the message is done, and not merely because its failure was acked.
+func (c completion) isSuccess() bool { return c.Outcome == queue.Done && !c.isAckedFailure() }
+
 // complete queues the outcome of a leased message for writing, which ends the lease. It blocks while too many
 // completions are waiting for the database.
 func (s *subscription) complete(c completion) {
@@ -51,8 +58,9 @@ func (s *subscription) complete(c completion) {
 	c.OrderingKey = d.row.orderingKey
 	c.Seq = d.row.seq
 	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
-	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata) &&
-		!s.host.Processor.Relay.IsWithheld(d.Event.Key)
+
+	finishedPublishing := c.Outcome == queue.Done && c.stage == attempt.Publishing
+	c.Published = finishedPublishing && !s.mustKeepOutputs(d)
 
 	again := c.Outcome == queue.Retry || c.Outcome == queue.Postponed
 	failed := again || c.Outcome == queue.Dead || c.Outcome == queue.Rejected || c.Outcome == queue.Undeliverable
@@ -85,6 +93,12 @@ func (s *subscription) complete(c completion) {
 	}
 
 	s.completions <- c
+}
+
+// mustKeepOutputs reports whether an event's outputs stay in the table when its message is completed. A redelivered
+// request needs its reply again, and withheld outputs are returned messages that the router has not taken.
+func (s *subscription) mustKeepOutputs(d *delivery) bool {
+	return identity.IsRequest(d.Message.Metadata) || s.host.Processor.Relay.IsWithheld(d.Event.Key)
 }
 
 // backoff returns the pause before the next attempt, within the range of WithBackoff. The pause grows with the number
@@ -279,9 +293,9 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	switch c.Outcome {
 	case queue.Done:
 		switch {
-		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue):
+		case committed, c.stage == attempt.Skipped, c.isAckedFailure() && s.calls.has(attempt.PoisonQueue):
 			// There is nothing more to report. warnOfPoisonQueue reports a failure that a poison queue has acked.
-		case c.Forgets:
+		case c.isAckedFailure():
 			s.host.Advice.WarnAlways(advice.ForgottenFailure, c.err, d.Event.LogFields())
 		default:
 			s.host.Hooks.Processed(d.ctx, d.Event.Event)
@@ -326,7 +340,9 @@ func (c completion) historyWrite() queue.HistoryWrite {
 
 	if kind, ok := historyKinds[c.Outcome]; ok && !errors.Is(c.err, errSuspect) {
 		r := queue.FailureRecord(kind, c.err)
-		if c.took > 0 {
+
+		reachedHandler := c.took > 0
+		if reachedHandler {
 			r.Attempt = number
 			r.Duration = c.took
 		}

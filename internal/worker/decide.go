@@ -23,7 +23,11 @@ type answer struct {
 // a dead letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a
 // batch together.
 func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
-	if errors.Is(err, publish.ErrRefused) && claim.Number() >= maxAttempts && (claim.Retries == 0 || claim.WasRefused) {
+	refused := errors.Is(err, publish.ErrRefused)
+	outOfAttempts := claim.Number() >= maxAttempts
+	followsOtherFailure := claim.Retries != 0 && !claim.WasRefused
+
+	if refused && outOfAttempts && !followsOtherFailure {
 		return queue.Undeliverable
 	}
 

@@ -138,7 +138,8 @@ func (s *subscription) fetch(
 
 	b.behind.Store(false)
 
-	if from != (queue.Cursor{}) { // the cursor may have skipped due messages
+	fromBeginning := from == queue.Cursor{}
+	if !fromBeginning { // the cursor may have skipped due messages
 		b.wakeIn(cursor.untilWider(time.Now()))
 	}
 
@@ -156,7 +157,7 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 
 	d := s.newLeasedDelivery(l, stored, start)
 	d.row.unreadable = err != nil
-	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
+	nothingLeft := l.Processed && !l.Outputs // the process that handled the event died before it completed the message
 	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
 	refusal := pendingRefusal(stored.History)
 
@@ -164,7 +165,7 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
 		advice.NewerMessage.Log(s.host.Logger, err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Postponed, Delay: time.Minute}, err)
-	case processed:
+	case nothingLeft:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Done}, nil)
 	case err != nil:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Dead},

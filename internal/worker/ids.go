@@ -170,7 +170,8 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return err
 	}
 
-	if !d.claim().Ordered || a.Refused != nil {
+	mustGoFirst := d.claim().Ordered && a.Refused == nil
+	if !mustGoFirst {
 		a.Received = []*message.Message{a.Message}
 		lease := s.newLease()
 

@@ -73,7 +73,7 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	a := s.identify(arrived)
 	if a.OrderingKey == 0 {
 		dispatched := s.dispatchUnstored(a)
-		if !dispatched && s.isOrderUndeclared(0) && s.slots.isPaused() {
+		if !dispatched && s.isOrderUndeclared() && s.slots.isPaused() {
 			s.host.Advice.Warn(advice.PauseWithoutOrder, s.consumer)
 		}
 
@@ -81,9 +81,10 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	}
 
 	var (
-		previous = s.turns.join(a.OrderingKey, arrived)
-		ticket   = ticketOf(arrived)
-		hasTurn  = previous == turn{} && !ticket.MustWait() && !ticket.PredecessorFailed()
+		previous         = s.turns.join(a.OrderingKey, arrived)
+		previousAnswered = previous == turn{}
+		ticket           = ticketOf(arrived)
+		hasTurn          = previousAnswered && !ticket.MustWait() && !ticket.PredecessorFailed()
 	)
 
 	switch {
@@ -140,7 +141,9 @@ func nackInOrder(arrived *message.Message) {
 // event before it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests
 // its key.
 func (s *subscription) needsLookup(a queue.Arrival) bool {
-	return !s.wrapped && !s.underMiddleware.Load() && !isRedelivered(a.Message)
+	claimsBeforeHandler := s.wrapped || s.underMiddleware.Load()
+
+	return !claimsBeforeHandler && !isRedelivered(a.Message)
 }
 
 // mayBeHeld asks the database whether an ordering key is held. After an error it returns true, because storing the

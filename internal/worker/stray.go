@@ -77,7 +77,9 @@ func (d *delivery) refuseStrayAck() bool {
 		return false
 	}
 
-	if s := d.State(); s.Stage != attempt.Handling || s.Call.Failed {
+	state := d.State()
+	hasOwnResult := state.Stage != attempt.Handling || state.Call.Failed
+	if hasOwnResult {
 		return false
 	}
 

@@ -137,7 +137,9 @@ func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err e
 			return err
 		}
 
-		known, err = q.statements.Forget(ctx, tx, key, true)
+		const withSteps = true
+
+		known, err = q.statements.Forget(ctx, tx, key, withSteps)
 		if err != nil {
 			return err
 		}

@@ -123,8 +123,11 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 		}
 
 		for _, key := range forgotten {
-			if owned[key] && !committed[key].Matches {
-				if _, err := q.statements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
+			const withSteps = false // the next delivery needs the saved results of inbox.Once
+
+			isProcessed := committed[key].Matches
+			if owned[key] && !isProcessed {
+				if _, err := q.statements.Forget(ctx, tx, key, withSteps); err != nil {
 					return err
 				}
 			}

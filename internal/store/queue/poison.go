@@ -51,7 +51,8 @@ func (q *Queue) saveReleasedCopies(
 			return err
 		}
 
-		if processed[c.Key].Matches {
+		isProcessed := processed[c.Key].Matches
+		if isProcessed {
 			c.PoisonCopy.Saved = false
 
 			continue
