@@ -14,7 +14,7 @@ type Applicant struct {
 	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
 }
 
-// Admission allows a handler to take a connection. Its owner must call [Admission.Begin] once.
+// Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
 	counted  bool        // the gate counts this handler, and must be told when it leaves
@@ -49,9 +49,12 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 	return admission, nil
 }
 
-// termsFor returns the conditions of an applicant's wait at the gate. A transaction with a timeout queues there even if
-// the pool is small, because a wait inside database/sql would use up its time. SQLite's write lock gets no such queue:
-// handlers would pass the lock on without a gap, and starve the other writers, which poll for it.
+// termsFor returns the conditions of an applicant's wait at the gate. Handlers normally skip the gate if the pool is
+// smaller than [SmallestSharedPool]. A transaction with a timeout queues there even then, because a wait inside
+// database/sql would use up its time.
+//
+// The gate does not queue handlers for SQLite's write lock: they would pass the lock on without a gap, and starve the
+// other writers, which poll for it.
 func (db *DB) termsFor(a Applicant) terms {
 	if a.Timeout == 0 {
 		return terms{}
@@ -98,7 +101,9 @@ func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 		return nil, err
 	}
 
-	if !a.deadline.IsZero() { // MySQL's driver waits for a silent server's commit or rollback beyond the deadline
+	// Give up the place at the deadline even if the transaction has not ended: MySQL's driver waits for a silent
+	// server's commit or rollback beyond the deadline.
+	if !a.deadline.IsZero() {
 		a.expiry = time.AfterFunc(time.Until(a.deadline), a.leave)
 	}
 
@@ -124,7 +129,8 @@ func (a Admission) end() {
 	a.leave()
 }
 
-// leave admits the next handler. After a timeout it first asks for a probe, which [Outages.Hold] would do too late.
+// leave admits the next handler. After a timeout it first asks for a probe, so that the next handler finds the request
+// in mayBeSilent. [Outages.Hold] asks for a probe too, but only after the next handler has been admitted.
 func (a Admission) leave() {
 	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
 	if timedOut {

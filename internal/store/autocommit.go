@@ -51,7 +51,9 @@ func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx
 		defer stop()
 
 		err := fn(limited, &Tx{Connection: conn, db: db})
-		if limited.Err() != nil { // the driver's request to cancel could hit the next user's statement
+
+		// After a timeout, close the connection: the driver's request to cancel could hit the next user's statement.
+		if limited.Err() != nil {
 			db.discard(conn.Conn)
 		}
 
@@ -83,8 +85,8 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 		return tx.SQL.ExecContext(ctx, statement, args...)
 	}
 
-	// A driver may send an unnamed statement and its arguments in two requests, which a pooler may pass to different
-	// connections of the server. A named statement is safe, because the pooler keeps track of it.
+	// A driver may send an unnamed statement and its arguments in two requests. Outside a transaction, a pooler may
+	// pass them to different connections of the server. So prepare a named statement, of which the pooler keeps track.
 	stmt, err := tx.Conn.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err

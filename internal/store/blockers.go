@@ -18,7 +18,8 @@ const (
 	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see who holds it
 )
 
-// LockInspector is a dialect whose server tells who waits for whom.
+// LockInspector is a dialect whose server tells who waits for whom. A "backend" is a connection as the server sees it,
+// and "the transaction" is the handler's transaction, [IdleConn].Tx.
 type LockInspector interface {
 	// BackendID returns the server's id of a connection, or 0 if the server of tx has no such ids.
 	BackendID(ctx context.Context, tx *Tx, conn *sql.Conn) (int64, error)

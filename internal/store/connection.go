@@ -72,7 +72,8 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
-		// If only this call has waited, perhaps for a heartbeat's connection, that wait is over and does not count.
+		// If only this call has waited, perhaps for a heartbeat's connection, that wait is over. Add it to the waits
+		// that Tx.BlocksPool ignores.
 		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 {
 			waits++
 			firstInQueue = false
@@ -199,7 +200,7 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	select {
 	case r := <-connected: // a wait for a free connection ends with ctx
 		release(r)
-	case <-time.After(lateness):
+	case <-time.After(lateness): // the driver is still connecting, so release its connection in the background
 		db.hungConnects.Add(1)
 
 		go func() {
@@ -242,8 +243,8 @@ func (db *DB) isBackendLost(err error) bool {
 	return ok && proxied.IsBackendLost(err)
 }
 
-// withConnection calls fn with a connection outside any transaction. Its errors count as failures to begin a
-// transaction.
+// withConnection calls fn with a connection outside any transaction. Every error but [ErrUnsafeSetup] counts as a
+// failure to begin a transaction.
 func (db *DB) withConnection(ctx context.Context, fn func(conn Connection) error) error {
 	conn, err := db.connectForInbox(ctx)
 	if err == nil {
@@ -292,7 +293,7 @@ func (db *DB) discard(conn *sqlx.Conn) {
 			e.HangUp(ctx, driverConn)
 		}
 
-		return driver.ErrBadConn
+		return driver.ErrBadConn // makes database/sql close the connection
 	})
 	_ = conn.Close()
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// DeprecatedStatements is the part of a [Ledger] that only the deprecated options use.
+// DeprecatedStatements is the part of a [Ledger] that exists for the deprecated options. SQLite's engine also calls its
+// own LimitLockWait, in ProbeWrites.
 type DeprecatedStatements interface {
 	// LimitLockWait runs fn with a lock timeout, and then restores the previous timeout.
 	LimitLockWait(ctx context.Context, tx *Tx, d time.Duration, fn func() error) error
-	// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+	// DeleteSteps deletes an event's steps (see [Step]) whose names match a LIKE pattern.
 	DeleteSteps(ctx context.Context, tx *Tx, key identity.Key, pattern string) error
 	// MarkExhausted records that a dead letter ran out of attempts.
 	MarkExhausted(ctx context.Context, tx *Tx, key identity.Key, attempts int) error
@@ -43,8 +44,8 @@ func limitClaim[T any](ctx context.Context, tx *Tx, l limitedLedger, claim func(
 		return err
 	})
 
-	// SQLite reports the timeout as a conflict, which would be retried. The caller recognises the other engines'
-	// errors.
+	// SQLite reports the timeout as a conflict, which DB.Retry would repeat, so mark it as ErrInFlight here. The caller
+	// recognises the timeouts of the other engines by itself.
 	if engine := tx.db.Engine; err != nil && engine.OneWriter() && engine.ClassifyError(err) == Conflict {
 		err = fmt.Errorf("%w: %w", ErrInFlight, err)
 	}

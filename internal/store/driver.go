@@ -145,6 +145,7 @@ func (db *DB) warnOfDriverVersion(weakness string) {
 // checkErrorCode warns once if the code of a server's error cannot be read. The driver's error type is not known until
 // an error occurs, so this check cannot be part of detectDriver.
 func (db *DB) checkErrorCode(err error) {
+	// FindCode serves only to visit each error in the tree: the function always returns 0, so the search goes on.
 	FindCode(err, func(err error) uint64 {
 		if !db.Engine.LacksCode(err) {
 			return 0

@@ -83,7 +83,8 @@ func classify(e evidence) verdict {
 		return holdMessage
 	case e.broken && serverFailed: // the server ended the connection, as it does in a restart
 		return holdMessage
-	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters): // a probe can succeed on a full disk
+	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters):
+		// A probe can succeed on a full disk, so its success is no reason to blame the message.
 		return holdMessage
 	case fromInbox && contended, e.meaning == Locked, e.noTransaction:
 		return excuseAttempt

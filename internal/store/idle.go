@@ -26,7 +26,7 @@ type IdleConn struct {
 	Tx *Tx // the handler's transaction; it tells the kind of server, and must not be used for statements
 
 	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
-	// runs Tx, or -1 if that id is unknown.
+	// runs Tx, or unknownBackend (-1).
 	TxBackend int64
 
 	driverConn any
@@ -102,8 +102,9 @@ func (b *backendIDs) put(driverConn any, id int64, openConns int) {
 	b.ids[driverConn] = id
 }
 
-// NeedsBackendID reports whether the locks of an exposed transaction can only be inspected from another connection.
-// Unknown drivers do without the id, because their connections may not be valid keys of a map.
+// NeedsBackendID reports whether the locks of an exposed transaction can only be inspected from another connection,
+// which needs the server's id of the transaction's connection. It is false for unknown drivers, because their
+// connections may not be valid keys of the map in backendIDs.
 func (tx *Tx) NeedsBackendID() bool {
 	_, inspects := tx.db.Engine.(LockInspector)
 	d := tx.db.driver.Load()

@@ -34,8 +34,8 @@ type Ledger interface {
 	// a statement such as COMMIT, which database/sql does not notice. If thorough is set, IsOpen also detects that a
 	// new transaction has begun since.
 	IsOpen(ctx context.Context, tx *Tx, claimed identity.Key, thorough bool) (bool, error)
-	// Unclaim marks events as unprocessed if the batch with this stamp has claimed them. ClaimOrphan can then claim
-	// them again.
+	// Unclaim marks events as unprocessed if the transaction with this stamp ([Tx].Stamp) has claimed them. ClaimOrphan
+	// can then claim them again.
 	Unclaim(ctx context.Context, tx *Tx, stamp string, keys []identity.Key) error
 	// StoreEvents records new events as unprocessed, and returns their keys. It waits only briefly for another
 	// transaction that is processing one of the events.
@@ -49,7 +49,7 @@ type Ledger interface {
 	Duplicates(ctx context.Context, tx *Tx, keys []identity.Key) (Records, error)
 	// Record returns an event's record. It includes the outputs if outputs is set.
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
-	// Steps returns the saved results of an event's steps, oldest first.
+	// Steps returns the saved results of an event's steps (see [Step]), oldest first.
 	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
 	// KeepStep saves the result of a step, unless the step already has a result.
 	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
@@ -107,7 +107,8 @@ func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...an
 	}, statement, args...)
 }
 
-// Step is the saved result of an external call, see inbox.Once.
+// Step is the saved result of an external call, see inbox.Once. The inbox also keeps data of its own as steps, such as
+// a [Link].
 type Step struct {
 	Name   string
 	Result []byte
@@ -128,8 +129,8 @@ func (e *Event) SetShardKey(key ShardKey) {
 // id. 0 means unknown. Fingerprints are stored data: do not change how they are computed.
 type Fingerprint int32
 
-// castagnoli selects CRC-32C, which processors compute at many gigabytes per second. Deduplication does not depend on
-// it.
+// castagnoli selects CRC-32C, which processors compute at many gigabytes per second. A checksum is enough, because
+// deduplication does not depend on fingerprints.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // FingerprintOf returns the fingerprint of a payload, which is never 0.

@@ -8,8 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// LastLegacyVersion is the last version that the legacy format recorded. The current format began again at 1, and
-// continues at 7.
+// LastLegacyVersion is the last migration version that the legacy format of the tables recorded. The current format
+// began again at 1 and then skipped to 7, so the versions 2 to 6 occur only in tables that had the legacy format.
 const LastLegacyVersion = 6
 
 // IsLegacyVersion reports whether only the legacy format has recorded a version.

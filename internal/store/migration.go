@@ -37,7 +37,9 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 			o.logHeld(advice.PendingMigration, err)
 		case err == nil, LacksTables(err), IsPoolClosed(err):
 			return err
-		case !wasPending: // during a migration, any other error may come from its locks
+		case !wasPending:
+			// Other errors end the wait only if no migration was pending. During a migration, they may come from its
+			// locks.
 			return err
 		}
 

@@ -54,9 +54,9 @@ type LockingClaimer interface {
 	ClaimUnlessHeld(conn Connection) string
 }
 
-// PrepareClaim decides how the ordering keys of the next transaction's events are tested. If Claim can test them, it
-// returns inClaim. Otherwise it tests them now, and returns the held keys. alone says that the claim has one event and
-// is the transaction's first statement.
+// PrepareClaim decides how the ordering keys of the next transaction's events are tested. If Claim can test them,
+// PrepareClaim returns inClaim. Otherwise PrepareClaim tests them now, and returns the held keys. alone says that the
+// claim has one event and is the transaction's first statement.
 func (db *DB) PrepareClaim(
 	ctx context.Context, order []OrderingKey, shardKey ShardKey, alone bool,
 ) (held HeldKeys, inClaim bool, err error) {

@@ -272,9 +272,10 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	}
 }
 
-// mayBeReconnecting reports whether a full pool counts as an outage. database/sql replaces the connections that a
-// timeout has closed, and counts them as in use while it waits for a silent server. If the pool's other users have the
-// connections instead, no transaction can begin either.
+// mayBeReconnecting reports whether a full pool counts as an outage: a transaction has timed out, and no handler has a
+// connection. database/sql replaces the connections that a timeout has closed, and counts them as in use while it waits
+// for a silent server. The pool's other users may have the connections instead. That counts as an outage too, because
+// no transaction can begin either way.
 func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
@@ -351,7 +352,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		_, _ = rand.Read(data) // incompressible
 	}
 
-	// After a read, SQLite reports another writer at once instead of waiting.
+	// A quick probe must not wait, so it reads first. After a read, SQLite reports another writer at once.
 	if o.db.Engine.OneWriter() && kind == quickProbe {
 		if _, err := o.db.Ledger.Record(ctx, tx, key, false); err != nil {
 			return err

@@ -33,7 +33,7 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 
 	for retry := 0; ; retry++ {
 		err := transaction()
-		if err != nil { // explain has not seen the error if it comes from a handler's statement
+		if err != nil { // explain checks only the errors of the inbox's own statements, so check a handler's error here
 			db.checkErrorCode(err)
 		}
 
@@ -185,7 +185,7 @@ type holdState struct {
 func (h *holdState) handleFailure(ctx context.Context, began time.Time, err error) error {
 	db := h.outages.db
 	f := &Failure{Err: err}
-	errors.As(err, &f)
+	errors.As(err, &f) // replaces f if the work has returned a Failure
 
 	e := db.gatherEvidence(*f)
 	e.reruns = h.reruns
@@ -269,7 +269,7 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 		return nil
 	}
 
-	if h.backoff == h.outages.db.Timing.MaxProbeBackoff { // log only a problem that lasts
+	if h.backoff == h.outages.db.Timing.MaxProbeBackoff { // the pause has reached its limit, so the problem has lasted
 		h.outages.logHeld(advice.RejectedStatements, cause)
 	}
 

@@ -262,7 +262,7 @@ func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 
 	for i, name := range names {
 		located[i] = t.find(name)
-		if located[i] == nil { // Hold probes, which lists the shards again
+		if located[i] == nil { // errNoTransaction makes Outages.Hold probe, and the probe lists the shards again
 			return nil, fmt.Errorf("%w: shard %q is new", errNoTransaction, name)
 		}
 	}

@@ -226,7 +226,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 		returned := false
 
 		defer func() {
-			// After a panic, database/sql closes the connection, but first waits for the transaction to end.
+			// After a panic, database/sql closes the connection, but first waits for the transaction to end. So end
+			// the transaction from another goroutine.
 			if !returned {
 				go func() { _ = tx.SQL.Rollback() }()
 			}
@@ -235,7 +236,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 		err = fn(driverConn)
 		returned = true
 
-		// Hide err: database/sql would do the same after a driver.ErrBadConn, which may come from another database.
+		// Hide err from database/sql. After a driver.ErrBadConn it would also close the connection and wait for the
+		// transaction, although that error may come from another database.
 		return nil
 	})
 	if notCalled != nil {

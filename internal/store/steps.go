@@ -13,7 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// StepKeeper saves the result of a step. Unless it has reserved a connection, Keep takes a connection from the pool.
+// StepKeeper saves the result of a step, which is a call of inbox.Once. Unless it has reserved a connection, Keep takes
+// a connection from the pool.
 type StepKeeper struct {
 	db   *DB
 	conn *sqlx.Conn
@@ -66,6 +67,7 @@ func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, unleased 
 			return err
 		}
 
+		// The attempt on the reserved connection has failed, so try again with a connection from the pool.
 		return k.db.KeepStep(ctx, event, step, unleased)
 	})
 }
@@ -153,8 +155,8 @@ func (db *DB) ReadSteps(ctx context.Context, event Event) ([]Step, error) {
 }
 
 // ReadStepsBeside returns the kept results of an event to a caller that is in a transaction. Like a [StepKeeper], it
-// needs a second connection. If it read in the caller's transaction, MySQL would take the snapshot before the step
-// runs. At SERIALIZABLE, MySQL would lock the index gap into which Keep has to insert.
+// needs a second connection. A read in the caller's transaction would make MySQL take the snapshot before the step
+// runs. At SERIALIZABLE, that read would also lock the index gap into which Keep has to insert.
 func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, err error) {
 	keeper, err := db.StepKeeper(ctx, true)
 	if err != nil {
@@ -172,9 +174,9 @@ func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, er
 	return kept, err
 }
 
-// A link is a step whose result is another key under which data of the event is stored. Erasing a key follows its
-// links. The step's name has the prefix, the other key and the relation. These names are stored data, and earlier
-// versions recognise a link by the prefix alone.
+// A link is a row in the table of steps whose result is another key under which data of the event is stored. Erasing a
+// key follows its links. The step's name has the prefix, the other key and the relation. These names are stored data,
+// and earlier versions recognise a link by the prefix alone.
 //
 // The tab keeps the names apart from the printable names of handlers' steps.
 const linkPrefix = "\tsame event as "
@@ -186,7 +188,8 @@ type Relation string
 const (
 	// Alias connects the generated key of a dead letter without an id with the key that it gets when its id is found.
 	Alias Relation = ""
-	// CurrentIdentity marks a record that only makes old processes skip an event, see inbox.WithFormerIdentity.
+	// CurrentIdentity marks a placeholder: a record that only makes processes which still use the former identity skip
+	// an event, see inbox.WithFormerIdentity.
 	CurrentIdentity Relation = " (current identity)"
 	// FormerIdentity leads to such a record, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
@@ -245,7 +248,8 @@ func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
 	return link(b, a)
 }
 
-// The record under a former identity has one of two meanings:
+// While a service changes the identity of its events (inbox.WithFormerIdentity), "old" processes still use the former
+// identity, and "new" processes use the current identity. The record under a former identity has one of two meanings:
 //
 //   - An old process has written it. It has handled or stored the event, so the event is a duplicate.
 //   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old
@@ -269,7 +273,8 @@ func (tx *Tx) PlaceholderOf(ctx context.Context, former identity.Key) (current i
 	return current, false, err
 }
 
-// MarkProcessed claims events, which may repeat and be in any order, in one of the inbox's own transactions.
+// MarkProcessed claims events in one of the inbox's own transactions, and returns the keys of the new events. The list
+// may be in any order, and may contain an event twice.
 func (tx *Tx) MarkProcessed(ctx context.Context, events []Event) (Keys, error) {
 	if len(events) == 0 {
 		return Keys{}, nil

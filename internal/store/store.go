@@ -36,9 +36,11 @@ import (
 // optional, and are found by type assertion:
 //
 //   - [CommitDetector]: a handler's statement can commit the transaction.
+//   - [IdleLimiter]: the server can end a transaction for being idle.
 //   - [LegacyRecords] and schema.Converter: the engine had the legacy format.
 //   - [LockInspector]: the server reports which connection waits for which.
 //   - [LockingClaimer]: the ordinary claim cannot test an ordering key.
+//   - [MemoryEngine]: the database may be in memory.
 //   - [OutboxDiagnostics]: an outbox can stall after a restore.
 //   - [Partitioner]: the ledger can be partitioned.
 //   - [Proxied]: the server may be a proxy.
@@ -189,8 +191,9 @@ type CommitDetector interface {
 	EnsureStamp(ctx context.Context, tx *Tx) error
 	// MayHaveEnded reports, without a round trip, whether a statement that the inbox has not seen may have ended tx.
 	MayHaveEnded(tx *Tx) bool
-	// IsClaimedBy reports whether the transaction with this stamp has committed an event's claim. The empty stamp
-	// matches any transaction.
+	// IsClaimedBy reports whether the transaction with this stamp has committed an event's claim. On PostgreSQL, the
+	// stamp may be empty because EnsureStamp has not run, and then matches any transaction. MySQL stamps every claim,
+	// and compares the stamps exactly.
 	IsClaimedBy(ctx context.Context, tx *Tx, stamp string, key identity.Key) (bool, error)
 }
 

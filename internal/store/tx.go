@@ -18,7 +18,7 @@ import (
 type Tx struct {
 	Connection
 
-	SQL *sqlx.Tx
+	SQL *sqlx.Tx // nil if [DB.Autocommit] runs statements without a transaction
 
 	Batch    bool     // the transaction handles several events
 	ShardKey ShardKey // routes the statements to a shard; nil without routing
@@ -49,9 +49,9 @@ type Tx struct {
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
 	Replicated bool
 
-	// MayCommit is set by Commit and End. Until then, an engine may refuse a commit, because it comes from the handler.
-	// Only such an engine creates it. It is a separate allocation, so that a driver's commit hook does not keep the
-	// inbox alive.
+	// MayCommit lets an engine refuse a commit that comes from the handler's own SQL. Such an engine creates the flag,
+	// and Commit and End set it to true; with other engines it is nil. It is a separate allocation, so that a driver's
+	// commit hook does not keep the inbox alive.
 	MayCommit *atomic.Bool
 
 	db              *DB
@@ -137,7 +137,8 @@ func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
 		return nil
 	}
 
-	// The confirmation can be cancelled too. The limit doubles, so that a standby which is merely slow passes.
+	// A slow commit may have been cancelled, so wait for the standby again. That wait can be cancelled too, so repeat
+	// it until a wait is short. The limit doubles, so that a standby which is merely slow passes.
 	for limit := stuckCommit; err == nil && ctx.Err() == nil && time.Since(start) > limit; limit *= 2 {
 		start = time.Now()
 		err = replicator.AwaitStandby(ctx, tx)
@@ -181,7 +182,8 @@ func (tx *Tx) end(err error) (lost bool) {
 	}
 	tx.committing.Unlock()
 
-	// Let the connection's next user commit. OnConn waits for a running statement of the handler.
+	// Let the connection's next user commit; see MayCommit. OnConn waits for a running statement of the handler, so
+	// that this statement cannot commit.
 	if db.Engine.OneWriter() {
 		_ = tx.OnConn(func(any) error {
 			if tx.MayCommit != nil {
@@ -200,7 +202,7 @@ func (tx *Tx) end(err error) (lost bool) {
 
 	// SQLite's connection is kept despite leftovers, because closing it can lose an in-memory database.
 	hasLeftovers := tx.Leftovers.Remain(committed) && !db.Engine.OneWriter()
-	// After a failover, a new connection may reach the new server.
+	// Discard the connection of a server that has failed: after a failover, a new connection may reach the new server.
 	serverFailed := err != nil && db.Engine.ClassifyError(err) == Outage
 
 	reusable := !hasLeftovers && !serverFailed

@@ -19,10 +19,13 @@ type Upkeep interface {
 	// Lead takes or extends a named lease, for a duration from now on, and locks it until the transaction ends.
 	// It returns false if another owner has it.
 	Lead(ctx context.Context, tx *Tx, lease string, owner identity.Key, d time.Duration) (bool, error)
-	// RecordPass records that a duty has succeeded, or has failed if failure is not empty.
+	// RecordPass records that a duty, which is one periodic task of the upkeep, has succeeded. If failure is not empty,
+	// it records that the duty has failed.
 	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
 	// Duties returns when each duty last succeeded and last failed.
 	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
+
+	// In the following methods, before is the "cutoff": the time before which data has expired.
 
 	// ScanExpiredByKey returns the next events whose keys contain a time, ordered by key, and says whether each has
 	// expired. table is the ledger or one of its partitions.
@@ -36,8 +39,8 @@ type Upkeep interface {
 	) ([]Position, error)
 	// Purge deletes the expired events among keys with all their data, and returns their number.
 	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
-	// PurgeSteps deletes up to limit steps that were kept before the cutoff, and whose events are not on record: they
-	// never succeeded.
+	// PurgeSteps deletes up to limit steps (see [Step]) that were kept before the cutoff, and whose events are not on
+	// record because they never succeeded.
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
 
@@ -81,7 +84,7 @@ func ScanDuty(rows *sql.Rows, p *Duty) error {
 // Expiry says whether an event may be deleted.
 type Expiry struct {
 	Key     identity.Key
-	Expired bool // processed before the cutoff, without a message, and without outputs that wait
+	Expired bool // processed before the cutoff, without a message, and without waiting outputs ([OutputStatements])
 }
 
 // ScanExpiry reads the columns key and expired.

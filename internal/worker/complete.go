@@ -44,7 +44,7 @@ func (c completion) isSuccess() bool { return c.Outcome == queue.Done && !c.isAc
 func (s *subscription) complete(c completion) {
 	d := c.delivery
 
-	if c.stage == attempt.Deleted { // there is nothing to write
+	if c.stage == attempt.Deleted { // the handler's transaction has deleted the message, so there is nothing to write
 		s.leases.forget(d)
 
 		if d.hasSlot() {
@@ -68,7 +68,8 @@ func (s *subscription) complete(c completion) {
 	hasError := c.err != nil
 	c.err = cmp.Or(c.err, errNacked)
 
-	// Even a nack without an error replaces the crash record, because this attempt did not crash.
+	// The message's last error also counts its crashes (see crashRecord). This attempt did not crash, so even a nack
+	// without an error has to replace that text.
 	clearsCrashes := failed && d.row.crashes != (crashRecord{})
 	if hasError || clearsCrashes {
 		c.Err = lastErrorOf(c.err)
@@ -142,7 +143,9 @@ func (r *postponing) noteRefusal(longest time.Duration) time.Duration {
 	defer r.mu.Unlock()
 
 	now := time.Now()
-	if r.since.IsZero() || now.Sub(r.last) > 2*longest { // another process may have had the successes
+
+	// A long gap also starts a new series, because the attempts may have succeeded in another process meanwhile.
+	if r.since.IsZero() || now.Sub(r.last) > 2*longest {
 		r.since = now
 	}
 
@@ -167,7 +170,8 @@ func (s *subscription) completeAll() {
 
 	shards := newLanes(s.host.DB, &group, eventOfCompletion, s.completeBatch)
 	submit := func(batch []completion) {
-		if s.host.DB.IsSharded() { // a shard that is down must not keep slots from the other shards
+		// If the write is slow, free the slots early: a shard that is down must not keep them from the other shards.
+		if s.host.DB.IsSharded() {
 			time.AfterFunc(s.host.DB.Timing.SlowCompletion, func() { s.freeSlots(batch) })
 		}
 
@@ -263,7 +267,8 @@ func (s *subscription) completeBatch(batch []completion) {
 
 		advice.CompletionFailed.Log(s.host.Logger, err, s.fields())
 
-		// The database's encoding may lack a character of one error text, which must not block the whole batch.
+		// The write may have failed because the database's encoding lacks a character of one error text. That must not
+		// block the whole batch, so try again with ASCII texts.
 		for i := range completions {
 			completions[i].Err = identity.ASCII(completions[i].Err)
 		}
@@ -329,7 +334,8 @@ func (c completion) historyWrite() queue.HistoryWrite {
 
 	var records []wire.Record
 
-	// So far only the last error tells of the expired leases. It is about to be replaced, so add them to the history.
+	// Expired leases are counted only in the message's last error (see crashRecord). If this completion replaces that
+	// error, add the expired leases to the history.
 	if n := row.crashes.expiries; n > 0 && c.Err != "" {
 		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
 		r := queue.FailureRecord(wire.LeaseExpired, cause)
@@ -372,8 +378,9 @@ func pendingRefusal(history []wire.Record) error {
 	return errors.New(history[0].Error)
 }
 
-// republish publishes the stored outputs of a processed event, without calling its handler. Only the router can publish
-// the messages that the handler returned, so the delivery is dispatched afterwards if it has such messages.
+// republish publishes the stored outputs of a processed event, without calling its handler. It publishes the "kept"
+// outputs itself, which are those that the handler gave to a publisher of the inbox. Only the router can publish the
+// messages that the handler returned, so the delivery is dispatched afterwards if it has such messages.
 func (s *subscription) republish(d *delivery) {
 	var (
 		outputs wire.Outputs

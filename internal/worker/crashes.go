@@ -20,7 +20,8 @@ import (
 
 // A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
 // suspect when its lease expires repeatedly, and suspects run alone. Only a message whose lease expired
-// while it ran alone becomes a dead letter for that. All processes read this state from the message's last error.
+// while it ran alone becomes a dead letter for that. All processes read this state from the message's last error. To
+// "mark" a suspect is to write errSuspect as its last error, which happens before the suspect runs alone.
 
 // suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes,
 // and must not slow the consumer down.
@@ -99,7 +100,9 @@ type isolation struct {
 // takeSlots reserves up to n slots, and none during an isolation.
 func (s *subscription) takeSlots(n int) int {
 	n = s.slots.take(n)
-	if s.workers.isolation.exclusive.Load() { // checked after taking the slots, so that an isolation sees them in use
+
+	// Check only after taking the slots. An isolation that begins after this check then sees them in use, and waits.
+	if s.workers.isolation.exclusive.Load() {
 		s.slots.give(n)
 
 		return 0
@@ -163,8 +166,9 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 	return false
 }
 
-// isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would
-// count against them. The caller has set isolation.taken.
+// isolate runs messages one at a time. It first returns them all to the front of the queue, and then leases each
+// message again: if they waited under their leases, a crash would count against all of them. The caller has set
+// isolation.taken.
 func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 	s.workers.isolation.exclusive.Store(true)
 	advice.CrashSuspects.Log(s.host.Logger, errSuspect,

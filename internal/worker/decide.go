@@ -19,9 +19,11 @@ type answer struct {
 	Excused     bool  // the infrastructure has caused the error
 }
 
-// judgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes
-// a dead letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a
-// batch together.
+// judgePublishing returns the outcome of a processed event whose outputs could not be published. The event becomes a
+// dead letter only if the broker refuses the outputs and no attempt is left.
+//
+// An outage of the broker uses up attempts too, but never makes a dead letter. So a refusal that follows another kind
+// of failure gets one more attempt: Kafka refuses all records of a batch together, and another record may be at fault.
 func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
 	refused := errors.Is(err, publish.ErrRefused)
 	outOfAttempts := claim.Number() >= maxAttempts
@@ -67,10 +69,12 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	uncommitted := s.Stage == attempt.Handling || s.Stage == attempt.Lost
 
 	switch {
-	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
+	case s.Partial != nil:
+		// The handler's own SQL has committed a part of its work. The event is neither done nor safe to repeat, so it
+		// becomes a dead letter even after an ack.
 		c.Outcome = queue.Rejected
 		c.err = s.Partial
-	case s.Held:
+	case s.Held: // earlier messages of its ordering key are in the table
 		c.Outcome = queue.Returned
 	case s.Unsent: // outputs can be unpublished despite an ack, with InTx or a poison queue
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
@@ -114,7 +118,9 @@ func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 		return nackBroker
 	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
 		return awaitBreaker
-	default: // this includes a missed ack deadline of the broker, which the next delivery would miss too
+	default:
+		// A message that has missed the broker's ack deadline is stored too, because its next delivery would miss the
+		// deadline again.
 		return storeFailed
 	}
 }

@@ -9,6 +9,10 @@
 //	                          \____________________/
 //	                 stored already leased, if a slot is free
 //
+// The "reader" is whoever reads the channel that Subscribe returns, normally a router. A "slot" is the right to hold
+// one leased message; a subscription has Settings.Concurrency slots. A "direct" message is dispatched straight from the
+// broker, without a slot. The "middleware" is Inbox.Middleware.
+//
 // The files on that path, with their goroutines and locks:
 //
 //	receive.go       reads from the broker; one goroutine per broker subscription

@@ -61,7 +61,7 @@ func (s *subscription) fetchAll(b *backlog) {
 
 			isolated := s.dispatchFetched(b, deliveries)
 			if isolated {
-				cursor.rewind() // the returned messages lie before the cursor
+				cursor.rewind() // isolate has returned messages to the queue, where they lie before the cursor
 			}
 
 			if s.life.isEnding() || b.shard.IsRetired() {
@@ -85,8 +85,8 @@ func (s *subscription) fetchAll(b *backlog) {
 	}
 }
 
-// fetchLimit leaves slots for the other shards, because a fetch from a shard that has just gone down takes long to
-// fail.
+// fetchLimit returns how many slots one fetch may reserve. With several shards it leaves slots for the other shards,
+// because a fetch from a shard that has just gone down keeps its slots for a long time before it fails.
 func (s *subscription) fetchLimit() int {
 	if len(s.host.DB.KnownShards()) > 1 {
 		return min(maxFetch, (s.settings.Concurrency+1)/2)
@@ -192,7 +192,8 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
 	d.cancel(errCompleted)
 
-	// No handler ran; this stage suppresses the Processed and Failed hooks.
+	// The stage Processed does not mean here that the event is processed. No handler has run, and this stage keeps
+	// complete and followUp from calling the hooks Processed and Failed.
 	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err})
 }
 
@@ -295,7 +296,8 @@ func (bs *backlogs) wakeAll() {
 	}
 }
 
-// wakeBehind wakes the backlogs that may have due messages. They compete for slots, so the order is random.
+// wakeBehind wakes the backlogs that may have due messages, apart from except, which may be nil. The backlogs compete
+// for slots, so their order is random.
 func (bs *backlogs) wakeBehind(except *backlog) {
 	list := bs.all()
 	offset := rand.IntN(1 << 20)
@@ -309,7 +311,8 @@ func (bs *backlogs) wakeBehind(except *backlog) {
 
 // awaitFetches waits for the fetching goroutines. The subscription must already be ending.
 func (bs *backlogs) awaitFetches() {
-	bs.all() // waits for a call of backlogOf that has not seen the ending
+	// all takes the lock, and so waits for a call of backlogOf that has not seen the ending and may start a goroutine.
+	bs.all()
 	bs.fetching.Wait()
 }
 
@@ -336,9 +339,9 @@ const (
 //
 //   - One fetch per soonCommit starts further back. It finds messages that became due in a transaction slower than
 //     soonCommit.
-//   - One per poll interval starts at the beginning. It finds messages that were returned, that another process was
-//     about to lease, and those of transactions slower than lateCommit. If it is slow, the next one waits for
-//     restAfterFetch times its duration, up to longestRest.
+//   - One fetch per poll interval starts at the beginning. It finds messages that were returned, that another process
+//     was about to lease, or that became due in a transaction slower than lateCommit. If this fetch is slow, the next
+//     such fetch waits for restAfterFetch times its duration, up to longestRest.
 type cursor struct {
 	poll            time.Duration
 	near, back      queue.Cursor // the starting points that allow for soonCommit and for lateCommit

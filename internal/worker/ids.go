@@ -46,9 +46,9 @@ func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) 
 	}
 }
 
-// keepCollision stores a dead letter whose id depends on the payload, so that its redeliveries are duplicates. The id
-// decides the key: do not change its form. The letter gets no poison copy, which would announce the first event as
-// failed.
+// keepCollision stores a message that has the id of a recorded event, but another payload, as a dead letter. The dead
+// letter's id depends on the payload, so that redeliveries of the message are duplicates. The id decides the key: do
+// not change its form. The dead letter gets no poison copy, which would announce the first event as failed.
 func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
 	if err := s.sizeLimit.check(msg); err != nil {
 		return err
@@ -66,8 +66,9 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 	return s.linkCollision(ev, letter.Key)
 }
 
-// linkCollision lets an erasure of the event find its dead letter. The link is written second, because a concurrent
-// erasure would delete a link that leads nowhere yet. After a crash in between, the redelivery writes the link.
+// linkCollision lets an erasure of the event find its dead letter; see [store.Link]. The link is written after the dead
+// letter, because a concurrent erasure would delete a link that leads nowhere yet. After a crash between the two
+// writes, the redelivery writes the link.
 func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error {
 	db := s.host.DB
 
@@ -77,7 +78,7 @@ func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error 
 		err := db.Within(ctx, store.Limits{ShardKey: ev.ShardKey}, func(tx *store.Tx) error {
 			return tx.KeepLink(ctx, ev.Key, store.Link{To: letter, Relation: store.Collision})
 		})
-		if db.Engine.ClassifyError(err) == store.Forbidden { // a redelivery would fail in the same way
+		if db.Engine.ClassifyError(err) == store.Forbidden { // only warn: a redelivery would lack the privilege too
 			s.host.Advice.WarnAlways(advice.UnlinkedCollision, err, ev.LogFields())
 
 			return nil
@@ -111,7 +112,7 @@ func (s *subscription) storeDead(a queue.Arrival) (isNew bool, err error) {
 }
 
 // hasGeneratedID reports whether the subscriber made up the event's id, for a message that had none. Such an id is a
-// ULID, but unlike a producer's ULID it has not set the event's time.
+// ULID, and so contains a time. A producer's id that contains a time also sets ev.Time, but a generated id does not.
 func hasGeneratedID(ev identity.Event) bool {
 	if !ev.Time.IsZero() {
 		return false
@@ -145,7 +146,8 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return false
 	}
 
-	if a.ShardKey == d.Event.ShardKey { // a stored message has lost the ordering key from the broker's subscriber
+	// Prefer the stored ordering key: identify cannot find a key that came from the broker's subscriber again.
+	if a.ShardKey == d.Event.ShardKey {
 		a.OrderingKey = cmp.Or(d.row.orderingKey, a.OrderingKey)
 	}
 
@@ -160,6 +162,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 
 var errReidentified = errors.New("inbox: the message arrived without an event id")
 
+// storeReplacement stores a, which is the message of d under its real id, and links the two events.
 func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 	keys := []store.ShardKey{a.ShardKey}
 
@@ -178,8 +181,8 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return s.store(&lease, []queue.Arrival{a})
 	}
 
-	// The replacement must go before the messages that wait behind this delivery. Only a requeued dead letter does, so
-	// store the replacement as a dead letter and requeue it.
+	// The replacement must go before the messages that wait behind this delivery. Only a requeued dead letter goes to
+	// the front of its ordering key, so store the replacement as a dead letter and requeue it.
 	a.Refused = errReidentified
 	a.DiesInTurn = false
 	if _, err := s.storeDead(a); err != nil {

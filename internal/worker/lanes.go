@@ -24,7 +24,8 @@ type lanes[T any] struct {
 	pending map[store.ShardKey]pendingKey
 }
 
-// pendingKey counts the unfinished items of a shard key. Further items join their queue, even if the key has moved.
+// pendingKey counts the unfinished items of a shard key. Further items of the key join the same queue, even if
+// resharding has moved the key, so that they cannot overtake the unfinished items.
 type pendingKey struct {
 	shard *store.DB
 	items int

@@ -22,10 +22,10 @@ import (
 // With WithStoreOnFailure, the order of a key rests on two rules:
 //
 //  1. A message has its turn when the previous message of its key has been acked, and so is committed or stored.
-//     A ticket (see package ordering) may replace this rule, because it makes the message wait for its predecessor
-//     inside the inbox.
-//  2. In its turn, a message is handled unless the database says that its key is held (see [store.HeldKeys]).
-//     Otherwise it is stored, and the queue keeps its order.
+//     The subscribers of brokers/ give each message a ticket (see package ordering). A ticket may replace this rule,
+//     because it makes the message wait for its predecessor inside the inbox.
+//  2. In its turn, a message is stored if its key is held, which means that earlier messages of the key are in the
+//     table (see [store.HeldKeys]). The queue then keeps its order. Otherwise the message is handled.
 
 // turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
 type turns struct {
@@ -88,7 +88,7 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	)
 
 	switch {
-	case s.life.isEnding(): // an earlier message may have been nacked for this reason
+	case s.life.isEnding(): // the ending may have nacked an earlier message, which this message must not overtake
 		arrived.Nack()
 
 		return true
@@ -137,9 +137,10 @@ func nackInOrder(arrived *message.Message) {
 	}
 }
 
-// needsLookup reports whether the handler might start although the message's key is held. The middleware claims the
-// event before it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests
-// its key.
+// needsLookup reports whether the database has to be asked if the message's key is held, before the message is
+// dispatched. The claim of an event tests the key too, and the middleware claims before it calls the handler. But InTx
+// claims when the handler is already running, or never. A redelivered message needs no lookup, because it is stored
+// first, which tests its key.
 func (s *subscription) needsLookup(a queue.Arrival) bool {
 	claimsBeforeHandler := s.wrapped || s.underMiddleware.Load()
 
@@ -249,7 +250,8 @@ func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardK
 		ordering.FromContext(msg.Context()).KeepNext()
 	}
 
-	// The user has not asked for this key, so it orders only the messages of one shard key.
+	// A key that spans shards cannot keep its order. This key does not come from WithOrderingKey, so instead of
+	// failing, narrow it down to the messages of one shard key.
 	if !staysOnShard(key, shardKey) {
 		key = fmt.Sprint(shardKey, "/", key)
 	}
@@ -262,8 +264,8 @@ func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
 	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
 }
 
-// ticketOf returns the ticket of a broker's message. An in-memory Pub/Sub may pass on the context of another message,
-// with that message's ticket.
+// ticketOf returns the ticket of a broker's message, or [ordering.Unordered]. It checks whose ticket it has found,
+// because an in-memory Pub/Sub may pass on the context of another message, with that message's ticket.
 func ticketOf(arrived *message.Message) *ordering.Ticket {
 	if ticket := ordering.FromContext(arrived.Context()); ticket.BelongsTo(arrived) {
 		return ticket

@@ -65,8 +65,8 @@ func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, caus
 // maxQueuedCopies limits the poison copies that wait in memory for a slow publisher.
 const maxQueuedCopies = 256
 
-// maxQueueTime is half the time after which Inbox.Run of any process publishes a saved copy. The sender leaves an
-// older copy to Run, so that only one of them publishes it.
+// maxQueueTime is half the time after which Inbox.Run of any process publishes a saved copy. sendPoisonCopies skips a
+// copy that is older than maxQueueTime and leaves it to Run, so that the copy is not published twice.
 const maxQueueTime = 15 * time.Second
 
 // queuedCopy is a saved poison copy that waits for the sender.

@@ -79,7 +79,8 @@ func (s *subscription) awaitBroker() {
 	s.receiver.receiving.Wait()
 	close(s.receiver.arrivals)
 
-	// In a clean shutdown, the broker may close just before the subscription does. That is not an error.
+	// In a clean shutdown, the broker may close just before the subscription does. That is not an error, so wait a
+	// moment before ending the subscription with one.
 	store.Sleep(s.life.receiving, time.Second)
 	s.life.endReceiving(errBrokerEnded)
 }

@@ -17,9 +17,11 @@ import (
 // inbox's middleware takes the message for a duplicate from the broker, and acks it because the event is in the queue.
 // That ack must not complete the event.
 //
-// The middleware cannot tell such a stray message from a real duplicate, so it only reports what it has skipped. The
-// report matters only if the stored message is then acked although nothing has completed its event. After a real
-// duplicate, that happens only if the handler uses no transaction. Such a handler then runs again.
+// The middleware cannot tell such a stray message from a real duplicate, so it reports both to NoteSkipped. If the
+// stored message is then acked although nothing has completed its event, refuseStrayAck fails the attempt.
+//
+// A real duplicate can cause a false alarm only for a handler that uses no transaction, because a transaction would
+// have completed the event. Such a handler then runs again.
 
 var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has " +
 	"replaced the message's context; derive the new context from msg.Context()")
@@ -43,7 +45,7 @@ func eventIn(db *store.DB, key identity.Key) eventInTables {
 // NoteSkipped is called when the middleware acks msg without calling the handler, because the attempt's event is in the
 // queue.
 func NoteSkipped(a *attempt.Attempt, msg *message.Message) {
-	if a.IsDispatched() {
+	if a.IsDispatched() { // the message still has its context, so it is not stray
 		return
 	}
 
@@ -70,8 +72,8 @@ func (d *delivery) stopWatchingForStray() {
 	}
 }
 
-// refuseStrayAck is called after an ack. If the middleware has skipped the handler, it fails the attempt and returns
-// true.
+// refuseStrayAck is called after an ack. If the middleware has skipped the event, and the attempt has neither finished
+// nor failed by itself, refuseStrayAck fails the attempt and returns true.
 func (d *delivery) refuseStrayAck() bool {
 	if !d.skipped.Load() {
 		return false

@@ -75,7 +75,7 @@ func (u *unstorable) count(id unstorableID) int {
 
 // noteUnstorable returns how long to keep a message that could not be stored before it is nacked.
 func (s *subscription) noteUnstorable(arrived *message.Message, cause error) time.Duration {
-	// Copy shares the payload, which may be huge.
+	// Unlike copyOf, Copy does not duplicate the payload, which may be huge.
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy())
 	ev.Time = time.Time{} // times cannot be compared with ==, as a map key needs
 

@@ -37,7 +37,7 @@ func (w *Workers) watch(ctx context.Context) {
 			}
 		}
 
-		took := w.poll(ctx, w.host.DB, nil)
+		took := w.poll(ctx, w.host.DB, nil) // reads only the pauses; watchShard looks for due messages
 		w.restAfterPoll(ctx, took)
 	}
 }

@@ -44,7 +44,8 @@ func (w *Workers) Subscriber(
 	return s, nil
 }
 
-// register makes a subscriber's settings binding for its consumer, and adds to the number of its subscriptions.
+// register makes a subscriber's settings binding for its consumer, and counts its new subscriptions: 0 for a new
+// subscriber, and 1 in Subscribe.
 func (w *Workers) register(s *subscriber, subscriptions int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -117,7 +117,7 @@ func (c *Change) Abandon(ctx context.Context, keys []identity.Key) error {
 	return c.queue.statements.Abandon(ctx, c.Tx, keys)
 }
 
-// DeleteResults deletes the outputs and the steps of events.
+// DeleteResults deletes the outputs and the steps (see [store.Step]) of events.
 func (c *Change) DeleteResults(ctx context.Context, keys []identity.Key) error {
 	return c.queue.statements.DeleteResults(ctx, c.Tx, keys)
 }
@@ -128,8 +128,8 @@ func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []by
 }
 
 // Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction
-// that is handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards.
-// All other transactions take it first, and a deadlock makes one side begin again.
+// that is handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock only after
+// deleting. All other transactions take the lock first, so a deadlock is possible; one side then begins again.
 func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
 	err = q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
 		order, err := q.statements.OrderingKeys(ctx, tx, []identity.Key{key})

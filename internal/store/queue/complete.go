@@ -47,7 +47,7 @@ type Completion struct {
 	Blocks      bool         // as a dead letter, the message blocks its ordering key
 	BlockedName string       // the printable ordering key that it blocks, or ""
 	Published   bool         // the event's outputs are published, so they can be deleted
-	Forgets     bool         // with Done: the event is not on record afterwards
+	Forgets     bool         // with Done: delete the event's record too, unless the event is processed
 	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
 }
 
@@ -96,7 +96,8 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 			return err
 		}
 
-		if len(unsure) > 0 { // a transaction whose answer was lost may still be committing
+		// If the answer to a handler's commit was lost, that commit may still be running. Lock waits for it.
+		if len(unsure) > 0 {
 			if _, err := q.statements.Lock(ctx, tx, unsure); err != nil {
 				return err
 			}

@@ -18,7 +18,7 @@ const attemptStepPrefix = "inbox attempt "
 const countTimeout = 30 * time.Second
 
 // AttemptCounter counts one attempt at an event whose message is not stored. Each attempt is a row in the table of
-// steps, so all processes share the count, and retention and Forget delete it.
+// steps (see [store.Step]), so all processes share the count, and retention and Forget delete it.
 type AttemptCounter struct {
 	db    *store.DB
 	event store.Event

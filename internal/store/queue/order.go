@@ -13,7 +13,7 @@ import (
 type activeSeqs map[store.OrderingKey]int64
 
 // writeOrdered runs a transaction that may change which messages of ordering keys are due. After the commit, the seqs
-// that fn has put into active become the keys' bounds.
+// that fn has put into active become the keys' bounds, at which later lookups start (see bounds).
 func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {
 	var active activeSeqs
 
@@ -60,7 +60,8 @@ func (q *Queue) lockOrderingKeys(
 }
 
 // makeNextDue makes the first message of each ordering key due, unless the key already has a due message. It needs the
-// keys' locks. A seq in active replaces the remembered bound, which is too high if the numbering has started again.
+// keys' locks. A seq in active takes precedence over the key's remembered bound, because that bound is too high if the
+// numbering has started again (see errNumbering).
 func (q *Queue) makeNextDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, active activeSeqs) error {
 	if len(order) == 0 {
 		return nil
@@ -121,7 +122,7 @@ type bounds struct {
 const maxBounds = 64 << 10
 
 // setServer forgets all bounds if they were found on another server, or before a restart. After a failover, the last
-// messages may be missing, and new messages get their seqs.
+// messages may be missing. New messages then reuse those seqs, which may lie before the bounds.
 func (b *bounds) setServer(server string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,7 +2,8 @@
 // messages of an ordering key in order. Each engine implements [Statements] for it. A message that is handled straight
 // from the broker does not pass this package.
 //
-// A stored message is due when a worker may lease it. Its seq is its position in the order of storing.
+// A stored message is due when a worker may lease it. Its seq is its position in the order of storing. A bound is a seq
+// at which the lookup of an ordering key's messages may start; see the type bounds.
 //
 // Every write to a stored message is fenced by its lease, in the same statement or under a lock that has checked it,
 // and uses the database's clock. Change tests/storing/leasemodel together with this protocol.
@@ -142,8 +143,8 @@ type OrderedStatements interface {
 	DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error
 	// ReplaceMessage replaces the encoding of a locked message.
 	ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error
-	// Forget deletes everything about an event, and reports whether it was on record. It keeps the event's steps unless
-	// steps is set.
+	// Forget deletes everything about an event, and reports whether it was on record. It deletes the event's steps (see
+	// [store.Step]) only if steps is set.
 	Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error)
 
 	// LockOrder takes numbered locks, which keep other transactions from changing which message of an ordering key is

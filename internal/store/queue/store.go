@@ -22,7 +22,7 @@ type Arrival struct {
 	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and its ordering key is not held
-	Unclaimed   bool          // an attempt has left it on record as unprocessed; Lease applies as if it were new
+	Unclaimed   bool          // [store.Ledger.Unclaim] has left it unprocessed; Lease applies as if it were new
 	Delay       time.Duration // how long the message waits before it is due
 	Refused     error         // why it becomes a dead letter, if it is new
 	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
@@ -153,7 +153,7 @@ func (q *Queue) Store(
 				m.OrderingKey = 0
 			case isNew, isUnfinished:
 				stored[i] = StoredDue
-			default:
+			default: // a duplicate, whose result stays StoredBefore
 				continue
 			}
 
@@ -205,7 +205,8 @@ func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings)
 	}
 }
 
-// storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.
+// storeNewEvents records the new events, and returns their keys. It also looks the other events up, and sets Matches
+// for those whose messages have to be stored again; see [OrderedStatements.Unfinished].
 func (q *Queue) storeNewEvents(
 	ctx context.Context, tx *store.Tx, events []store.Event,
 ) (fresh store.Keys, unfinished store.Sightings, err error) {
@@ -264,9 +265,9 @@ func (q *Queue) makeStoredDue(
 	return nil
 }
 
-// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use these
-// identities skip the events. An arrival that only an old process has recorded continues under its former identity, as
-// a duplicate whose outputs may have to be published.
+// claimFormerIdentities records the former identities of arrivals as processed (see inbox.WithFormerIdentity), so that
+// "old" processes, which still use these identities, skip the events. An arrival that only an old process has recorded
+// continues under its former identity, as a duplicate whose outputs may have to be published.
 //
 // It returns the arrivals in their original order, and their events sorted by key, so that concurrent calls never
 // deadlock.
@@ -307,7 +308,7 @@ func (q *Queue) claimFormerIdentities(
 			}
 
 			a.Event = *a.Former
-			a.Lease = false // the caller would hold the lease under the current key
+			a.Lease = false // the caller knows only the current key, so it could not use a lease under the former key
 		}
 
 		events = append(events, a.Event)
@@ -319,8 +320,9 @@ func (q *Queue) claimFormerIdentities(
 }
 
 // resolveFormer reports whether an event has to adopt its former identity, because only an old process has recorded it.
-// If this transaction has just recorded the former identity, resolveFormer makes that record a placeholder. It then
-// removes the key from fresh, so that the placeholder names only the first of several events.
+// If this transaction has just recorded the former identity, resolveFormer makes that record a placeholder (see
+// [store.Tx.MarkFormer]). It then removes the key from fresh, so that the placeholder names only the first of several
+// events.
 func (q *Queue) resolveFormer(
 	ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys,
 ) (adopts bool, err error) {
