@@ -98,7 +98,11 @@ func (s Snapshot) Processes() []Process {
 	}
 
 	ended = slices.DeleteFunc(ended, func(p Process) bool {
-		return p.Silence > keepUnreplaced || (p.Replaced && (p.Stopped || p.Silence > keepReplaced))
+		if p.Silence > keepUnreplaced {
+			return true
+		}
+
+		return p.Replaced && (p.Stopped || p.Silence > keepReplaced)
 	})
 
 	latestFirst := func(a, b Process) int { return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID)) }

@@ -46,12 +46,12 @@ const rosterInterval = time.Minute
 // dueForRoster returns the consumers whose entries this process has not written yet, or should renew.
 func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	for name, c := range b.Consumers {
-		written, known := w.rostered[name]
-		known = known && c.Topic == w.last.Consumers[name].Topic
+		written, hasEntry := w.rostered[name]
+		needsEntry := !hasEntry || c.Topic != w.last.Consumers[name].Topic
 		isStale := b.Stopped || between(written, b.At) >= rosterInterval
 		needsRenewal := isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written
 
-		if name != otherConsumers && (!known || needsRenewal) {
+		if name != otherConsumers && (needsEntry || needsRenewal) {
 			consumers = append(consumers, name)
 		}
 	}

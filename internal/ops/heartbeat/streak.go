@@ -42,7 +42,8 @@ func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next B
 	var resumed []string
 
 	for name, state := range next.Consumers {
-		if state.FailingSince == next.At && state.FirstFailure < next.At {
+		failsAgainAfterPause := state.FailingSince == next.At && state.FirstFailure < next.At
+		if failsAgainAfterPause {
 			resumed = append(resumed, name)
 		}
 	}

@@ -71,7 +71,8 @@ func (w *Writer) Run(ctx context.Context) {
 		store.Sleep(ctx, w.db.Timing.Heartbeat)
 	}
 
-	if w.last.At != 0 && !w.db.Outages.IsUnavailable() {
+	hasWrittenBeat := w.last.At != 0
+	if hasWrittenBeat && !w.db.Outages.IsUnavailable() {
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.db.Timing.Resign)
 		defer cancel()
 
@@ -183,7 +184,8 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 
 // observe returns the heartbeat that follows the last committed heartbeat.
 func (w *Writer) observe(now store.Time, stopped bool) Beat {
-	if w.last.ID == "" {
+	isFirstCall := w.last.ID == ""
+	if isFirstCall {
 		w.last = describeProcess()
 		w.last.Started = now - store.Time(time.Since(w.created).Microseconds())
 	}
@@ -230,7 +232,8 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 		_, handlerRuns := handlers[consumer]
 		state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(w.last.Consumers[name].Readiness))
 		next.Consumers[name] = state
-		next.ListsAll = next.ListsAll || (counters.isHandler && len(handlers) == 0) // the routers have ended
+		routersHaveEnded := counters.isHandler && len(handlers) == 0
+		next.ListsAll = next.ListsAll || routersHaveEnded
 		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
 
 		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {
@@ -358,7 +361,9 @@ func (w *Writer) deleteExpired(ctx context.Context) {
 
 func (w *Writer) warnIfForbidden(err error) {
 	if w.db.Engine.ClassifyError(err) == store.Forbidden {
-		w.db.Settings.Advice.WarnIn("", advice.UndeletableHeartbeats,
+		const oncePerInbox = "" // the warning's scope
+
+		w.db.Settings.Advice.WarnIn(oncePerInbox, advice.UndeletableHeartbeats,
 			err, watermill.LogFields{"table": w.db.Tables.Side("upkeep").String()})
 	}
 }

@@ -126,7 +126,9 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 		r = *e.Erasure
 	}
 
-	if e.Resolution == nil || e.Resolution == e.Erasure {
+	// If an erasure has given the event up, addResolution has put the same pointer into both fields.
+	givenUpByOtherAction := e.Resolution != nil && e.Resolution != e.Erasure
+	if !givenUpByOtherAction {
 		return []wire.Resolution{r}
 	}
 

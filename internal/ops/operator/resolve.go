@@ -26,7 +26,9 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 		}
 
 		waiting := slices.DeleteFunc(entries, func(e Entry) bool {
-			return !locked[e.Key] || !e.DeadAt.IsZero() || !e.ProcessedAt.IsZero()
+			waits := locked[e.Key] && e.DeadAt.IsZero() && e.ProcessedAt.IsZero()
+
+			return !waits
 		})
 		if err := c.Abandon(ctx, KeysOfEntries(waiting)); err != nil {
 			return 0, err
@@ -136,6 +138,9 @@ func (o *Operator) lockEntries(
 	return entries, locked, err
 }
 
+// isInUse reports whether the event has a stored message that lockEntries could not lock, because a worker has it.
+func (e Entry) isInUse(locked store.Keys) bool { return e.IsStored && !locked[e.Key] }
+
 // EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as
 // processed. It returns how many of the given keys were on record. If messages stay in use for too long, the error is
 // [store.ErrInFlight].
@@ -238,7 +243,7 @@ func (o *Operator) eraseOnShard(
 			switch {
 			case err != nil:
 				return 0, err
-			case e.IsStored && !locked[e.Key]:
+			case e.isInUse(locked):
 				left.busy = append(left.busy, e.Key)
 			case len(linked) > 0:
 				left.links[e.Key] = linked

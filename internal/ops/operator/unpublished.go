@@ -145,7 +145,7 @@ func (o *Operator) discardUnpublished(
 	}
 
 	entries = slices.DeleteFunc(entries, func(e Entry) bool {
-		return e.UnpublishedSince.IsZero() || (e.IsStored && !locked[e.Key])
+		return e.UnpublishedSince.IsZero() || e.isInUse(locked)
 	})
 	if len(entries) == 0 {
 		return 0, nil

@@ -159,7 +159,7 @@ func (r record) sourceOrigin() string {
 }
 
 func (c *ImportCheck) checkNotation(name string, rec record, known bool, id string) {
-	var expected notation
+	expected := unknownNotation
 	if rec.Sample != nil {
 		expected = rec.Sample.Notation
 	}
@@ -177,6 +177,8 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	}
 
 	about := subject{name, "notation", string(given)}
+	isUnusual := given.is128Bits() && given != lowerUUID && given != upperULID
+	runsEarlierVersion := known && rec.Sample == nil
 
 	switch {
 	case given == expected, c.found[about]: // the notation is right, or was already reported
@@ -187,7 +189,7 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: "+
 			"convert the ids, because they are compared byte by byte",
 			identity.Printable(id), descriptions[given], name, descriptions[expected])
-	case given.is128Bits() && given != lowerUUID && given != upperULID && known && rec.Sample == nil:
+	case isUnusual && runsEarlierVersion:
 		c.report(about, Unchecked, "id %q is %s, and consumer %q runs an earlier version, "+
 			"which records no spelling: compare it with a recorded event",
 			identity.Printable(id), descriptions[given], name)
@@ -239,6 +241,8 @@ const (
 	binary     notation = "binary"
 	quoted     notation = "quoted"
 	freeText   notation = "text"
+
+	unknownNotation notation = "" // there is no sample, or the id has no letters that would show its case
 )
 
 var descriptions = map[notation]string{
@@ -272,14 +276,14 @@ var patterns = []struct {
 	{regexp.MustCompile("^[[:word:] (\\[]*('.*'|\".*\"|`.*`|‘.*’|“.*”)[)\\],;]*$"), quoted, quoted},
 }
 
-// notationOf returns the notation of an id. It returns "" if the notation depends on the case, but the id has no
-// letters.
+// notationOf returns the notation of an id. It returns unknownNotation if the notation depends on the case, but the id
+// has no letters.
 func notationOf(id string) notation {
 	for _, p := range patterns {
 		switch {
 		case !p.MatchString(id): // try the next pattern
 		case p.lower != p.upper && strings.ToLower(id) == strings.ToUpper(id):
-			return ""
+			return unknownNotation
 		case strings.ToLower(id) == id:
 			return p.lower
 		default:
@@ -314,4 +318,4 @@ func isTextInHex(id string) bool {
 func (n notation) isArtefact() bool { return n == binary || n == quoted }
 
 // is128Bits reports whether the notation is one of several for the same 16 bytes.
-func (n notation) is128Bits() bool { return n != "" && n != freeText && !n.isArtefact() }
+func (n notation) is128Bits() bool { return n != unknownNotation && n != freeText && !n.isArtefact() }

@@ -127,7 +127,7 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings",
 			fields.Add(watermill.LogFields{"err": err}))
 		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
-	case c.Problem != "":
+	case c.exists():
 		r.db.Settings.Advice.WarnOfConflict(c.warning, fields)
 	}
 }
@@ -156,7 +156,7 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 		}
 
 		found = r.findConflict(s.consumer, current, stored)
-		if found.Problem != "" {
+		if found.exists() {
 			found.Noticed = now
 			current.Conflict = found
 		}
@@ -197,7 +197,7 @@ func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err
 	stored, now, err := r.read(ctx)
 
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		if c := stored[name].Conflict; c.Problem != "" && now.Time().Sub(c.Noticed.Time()) < reportedFor {
+		if c := stored[name].Conflict; c.exists() && now.Time().Sub(c.Noticed.Time()) < reportedFor {
 			problem := fmt.Sprintf("consumer %q %s", name, c.Problem)
 			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: problem, Fix: c.remedy()})
 		}
@@ -259,6 +259,9 @@ type conflict struct {
 	warning advice.Warning // set only in the process that has found the conflict
 }
 
+// exists reports false for the zero value, which stands for no conflict.
+func (c conflict) exists() bool { return c.Problem != "" }
+
 // remedy returns the fix, with a link to the manual if the name is known.
 func (c conflict) remedy() string {
 	if c.Name == "" {
@@ -283,7 +286,7 @@ func (r record) isSameService(other record) bool {
 func (r *Registry) findConflict(name string, current record, stored map[string]record) conflict {
 	previous, known := stored[name]
 	if known {
-		if c := current.compare(previous); c.Problem != "" {
+		if c := current.compare(previous); c.exists() {
 			return c
 		}
 	}
@@ -294,13 +297,13 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 			continue
 		}
 
-		same := current.isSameService(other)
+		sameService := current.isSameService(other)
 		sameTopic := current.Topic != "" && current.Topic == other.Topic
 
 		switch {
-		case same && sameTopic && !known && !current.HasFormerIdentity:
+		case sameService && sameTopic && !known && !current.HasFormerIdentity:
 			return conflictOf(advice.RenamedConsumer.With(otherName))
-		case !same && current.Retention != other.Retention:
+		case !sameService && current.Retention != other.Retention:
 			return conflictOf(advice.DifferentRetention.With(otherName))
 		}
 	}

@@ -116,7 +116,7 @@ func (s *Schema) checkAccess(ctx context.Context, tx *store.Tx, isRelevant func(
 
 // planRowSecurity returns the statement that enables row-level security, if a migration has to. A table that is added
 // to protected tables is protected even without the option.
-func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalog, wanted bool) ([]string, error) {
+func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalog, requested bool) ([]string, error) {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {
 		return nil, nil
@@ -127,12 +127,14 @@ func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalo
 		return nil, err
 	}
 
-	wanted = wanted || (on > 0 && off == 0)
+	allProtected := on > 0 && off == 0
+	wanted := requested || allProtected
 
-	alreadyEnabled := off == 0 && found.IsComplete()
-	if !wanted || alreadyEnabled {
-		return nil, nil
+	// The counts cover only the existing tables. The migration creates any missing table without row-level security.
+	needsEnabling := off > 0 || !found.IsComplete()
+	if wanted && needsEnabling {
+		return []string{control.EnableRowSecurity(s.db.Tables)}, nil
 	}
 
-	return []string{control.EnableRowSecurity(s.db.Tables)}, nil
+	return nil, nil
 }

@@ -161,7 +161,8 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 		return found, err
 	}
 
-	if found.Version > 0 || !found.HasTable("ledger") {
+	mayBeForeign := found.Version == 0 && found.HasTable("ledger")
+	if !mayBeForeign {
 		return found, nil
 	}
 

@@ -54,7 +54,8 @@ func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err 
 }
 
 func (u *Upkeep) purgeOld(ctx context.Context) error {
-	_, err := u.purgeTables(ctx, u.Retention, purgeInterval(u.Retention), u.DB.Settings.Period > 0)
+	dropsPartitions := u.DB.Settings.Period > 0
+	_, err := u.purgeTables(ctx, u.Retention, purgeInterval(u.Retention), dropsPartitions)
 
 	return err
 }
@@ -235,7 +236,9 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 			return err
 		}
 
-		p.callPurging(0)
+		const unknownShare = 0 // see Upkeep.Purging
+
+		p.callPurging(unknownShare)
 
 		if len(found) < maxPurged {
 			return nil

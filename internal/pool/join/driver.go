@@ -30,6 +30,9 @@ type Route struct {
 // MayBeMistake reports whether [Route.Report] does anything. If not, the caller need not parse its statement.
 func (r Route) MayBeMistake() bool { return r.OnWrite != nil || r.Bypass != nil }
 
+// startsInHandler reports whether a handler's goroutine has chosen this route. It applies only to routes to the pool.
+func (r Route) startsInHandler() bool { return r.Bypass != nil }
+
 // Report is called before a statement runs, and logs a statement that does not belong on this route.
 func (r Route) Report(query *sqltext.Statement) {
 	if r.OnWrite != nil && !query.PlainRead {
@@ -106,7 +109,7 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 	// The statement has a handler's context, but its transaction runs on the pool. The error depends on where that
 	// transaction was begun.
 	if outer != nil && outer.Scope == nil && route.Scope != nil {
-		if outer.Bypass == nil && bypass.Find(d.pool) != nil {
+		if !outer.startsInHandler() && bypass.Find(d.pool) != nil {
 			return Route{}, errOuterTx
 		}
 
@@ -132,7 +135,7 @@ func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
 		return nil
 	}
 
-	begunOutsideHandler := outer != nil && outer.Bypass == nil
+	begunOutsideHandler := outer != nil && !outer.startsInHandler()
 
 	return &bypass.Statement{
 		Handler:    handler,

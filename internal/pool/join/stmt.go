@@ -46,13 +46,16 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 
 	s := &stmt{conn: c, query: query, onPool: c.driver.share(query, nil), preparedIn: c.uses}
 
+	// A handler or a sql.Conn may hold the last real connection, so it must not wait for the pool to prepare the text.
+	holdsConnection := route.Scope != nil || route.Bypass != nil || c.real != nil
+
 	switch {
 	case s.onPool != nil: // already prepared
 	case c.tx != nil: // the statement may have state, as lib/pq's COPY does
 		if err := c.tx.prepare(ctx, s); err != nil {
 			return nil, err
 		}
-	case route.Scope == nil && route.Bypass == nil && c.real == nil: // the caller holds no connection, so it can wait
+	case !holdsConnection:
 		prepared, err := c.driver.pool.PrepareContext(ctx, query) // unshare closes it
 		if err != nil {
 			return nil, err

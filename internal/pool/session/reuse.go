@@ -100,7 +100,7 @@ func (s *Session) setSavepoint(sp *savepoint) error {
 	s.savepointCount++
 
 	keeper := s.spareKeeper(sp)
-	if keeper != nil && s.tx.Statements() == s.reuse.callBegan {
+	if keeper != nil && s.isBeforeFirstStatement() {
 		s.reuse.use.First = true
 	}
 
@@ -114,6 +114,9 @@ func (s *Session) setSavepoint(sp *savepoint) error {
 		return s.execOwn(keeper.RenewSpare())
 	}
 }
+
+// isBeforeFirstStatement reports whether the running call of a handler has sent nothing yet.
+func (s *Session) isBeforeFirstStatement() bool { return s.tx.Statements() == s.reuse.callBegan }
 
 // keepAsSpare reports whether the innermost savepoint has become the spare, and so needs no release.
 func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
@@ -130,7 +133,8 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 // checkControl is called before each statement. A statement that does more than read or change rows may depend on real
 // savepoints, so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
 func (s *Session) checkControl(query *sqltext.Statement) error {
-	if (len(s.savepoints) == 0 && s.reuse.userControls) || query.DataOnly {
+	nothingLeftToStop := len(s.savepoints) == 0 && s.reuse.userControls
+	if nothingLeftToStop || query.DataOnly {
 		return nil
 	}
 

@@ -182,12 +182,19 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 // for an InTx, whose function may have started the calling goroutine; only another InTx does.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
-	if top == nil || top == sc.savepoint || top.shared || (top.ofInTx && !forInTx) ||
-		top.goroutine == sc.session.goroutine() {
-		return nil
-	}
 
-	return top
+	switch {
+	case top == nil, top == sc.savepoint:
+		return nil
+	case top.shared: // it has been idle for too long, see Session.SetTurnLimit
+		return nil
+	case top.ofInTx && !forInTx:
+		return nil
+	case top.goroutine == sc.session.goroutine(): // the goroutine would wait for itself
+		return nil
+	default:
+		return top
+	}
 }
 
 // awaitRelease releases the lock until a savepoint ends, the session fails, ctx ends or limit has passed.

@@ -157,11 +157,14 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	admitted := s.admitAccess(query.Access)
 	// A repeated read may be looking for another commit, which the snapshot would never show.
 	outdated := !admitted || (repeated && !s.adapted)
+	// At SERIALIZABLE, each read locks its rows. These locks block the commit for which a polling handler waits, and
+	// would block the rest of the service for a whole batch.
+	locksAreHarmful := (polling || needsNoLock) && s.isolation == sql.LevelSerializable
 
 	switch {
 	case outdated && s.needsGapLocks():
 		return s.requireIsolation(sql.LevelSerializable)
-	case outdated, (polling || needsNoLock) && s.isolation == sql.LevelSerializable:
+	case outdated, locksAreHarmful:
 		return s.requireIsolation(sql.LevelReadCommitted)
 	default:
 		return nil
@@ -233,7 +236,7 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 
 	switch {
 	case !s.followsSnapshot(): // the level that was just read keeps no snapshot, so nothing needs to change
-	case s.requested && !s.adapted && !s.tx.Batch, s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load():
+	case s.mustKeepIsolation():
 		s.handler.NoteUnfitIsolation(s.isolation)
 	default:
 		if needed == sql.LevelSerializable && !s.tx.Batch {
@@ -246,4 +249,16 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 	}
 
 	return nil
+}
+
+// mustKeepIsolation reports whether the handler must not be repeated at another level. That has two possible reasons:
+// the user has chosen the level and the handler runs alone, or the handler runs at SERIALIZABLE and may have committed
+// work that a repetition would apply twice.
+func (s *Session) mustKeepIsolation() bool {
+	chosenByUser := s.requested && !s.adapted
+	if chosenByUser && !s.tx.Batch {
+		return true
+	}
+
+	return s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load()
 }

@@ -60,10 +60,15 @@ func (c *accessCheck) add(t token) {
 		c.writes = true
 	case t.is("of") && (previous.is("update") || previous.is("share")): // FOR UPDATE OF locks only some tables
 		c.hidden = true
-	// A name before a parenthesis is a function call, except in the head of an INSERT and in CREATE TEMPORARY TABLE.
-	case t == "(" && previous.isName() && (c.hasValues || (!c.inserts() && !c.second.is("temporary"))):
+	case t == "(" && previous.isName() && !c.isInTableHead(): // a function call
 		c.hidden = c.hidden || !isBuiltIn(previous)
 	}
+}
+
+// isInTableHead reports whether the text so far is the head of an INSERT or a CREATE TEMPORARY TABLE. There, a name
+// before a parenthesis is not a function call.
+func (c *accessCheck) isInTableHead() bool {
+	return !c.hasValues && (c.inserts() || c.second.is("temporary"))
 }
 
 func isBuiltIn(function token) bool {
