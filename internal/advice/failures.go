@@ -88,8 +88,9 @@ func (o *Overtaking) NoteFailure(key identity.Key, arrived time.Time) {
 	}
 }
 
-// NoteEnd records that an event gets no further retry. direct says that it was committed straight from the broker.
-// NoteEnd warns if such an event has arrived after an event that still waits for its retry.
+// NoteEnd records that an event gets no further retry. direct says that the event was committed straight from the
+// broker, without being stored. NoteEnd warns if a direct event has arrived after an event that still waits for its
+// retry.
 func (o *Overtaking) NoteEnd(log *Log, ev identity.Event, key identity.Key, arrived time.Time, direct bool) {
 	if o.end(key, arrived, direct) {
 		log.WarnAt(Overtaken, ev, nil)

@@ -19,8 +19,9 @@ type Overlap struct {
 	direct, running atomic.Int32 // the running calls for such messages, and all running calls
 }
 
-// Begin records the start of a call, and warns if it is the first that overlaps with another. direct says that the
-// message comes straight from the broker. The caller must call End.
+// Begin records the start of a call. It warns once if the call overlaps with another call although the broker has
+// delivered at least minSequential messages one at a time. direct says that the message comes straight from the broker.
+// The caller must call End.
 func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
 	if o.off.Load() {
 		return

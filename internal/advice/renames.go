@@ -22,8 +22,8 @@ type reader struct{ consumer, source string }
 
 // The roles that a reader has had.
 const (
-	inUse uint32 = 1 << iota // it was an event's current identity; replaced means a former identity
-	replaced
+	inUse    uint32 = 1 << iota // it was an event's current identity
+	replaced                    // it was an event's former identity, see inbox.WithFormerIdentity
 )
 
 // Note records both identities of an event, which may be equal, and warns if a consumer has now had both roles.

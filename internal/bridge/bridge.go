@@ -26,8 +26,9 @@ func DefaultEventID(msg *message.Message) string { return identity.IDOf(msg.Meta
 // Printable returns a form of the text that is safe in logs and errors.
 func Printable(text string) string { return identity.Printable(text) }
 
-// SetHandlerContext records the context with which a middleware calls the handler, so that the hooks of later steps
-// receive its values. It does nothing unless messageCtx belongs to a message from an inbox subscriber.
+// SetHandlerContext records the context with which a middleware calls the handler, so that the hooks of later steps,
+// such as the commit, receive its values. It does nothing unless messageCtx belongs to a message from an inbox
+// subscriber.
 func SetHandlerContext(messageCtx, handlerCtx context.Context) {
 	worker.FromContext(messageCtx).SetHandlerContext(handlerCtx)
 }

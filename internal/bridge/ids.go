@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity/producer"
 )
 
-// IsPlaceholder reports whether the inbox treats id as missing.
+// IsPlaceholder reports whether id only stands in for a real id, so that the inbox treats it as missing.
 func IsPlaceholder(id string) bool { return identity.IsPlaceholder(id) }
 
 // FoldName returns a name in lower case and without separators.

@@ -85,12 +85,13 @@ func (b *Bypass) BorrowFrom(
 	return b.statement.Borrow(ctx, bypass.Pool{Size: size, Connect: connect, IsExhausted: isExhausted})
 }
 
-// Watch calls send, which runs the statement in a server process, and cancels it if it waits for the handler's locks.
+// Watch calls send, which runs the statement in the server process pid. It cancels the statement if the statement waits
+// for the handler's locks.
 func (b *Bypass) Watch(pid int64, send func() error) error { return b.statement.Watch(pid, send) }
 
 // Begin returns the router for the statements of a new transaction of the caller. Under a handler it also returns the
-// savepoint that stands for the transaction, and outlives ctx. If savepoint is nil, the caller begins a real
-// transaction.
+// savepoint that stands for the transaction. That savepoint stays open when ctx ends. If savepoint is nil, the caller
+// begins a real transaction.
 func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Router, savepoint *Scope, err error) {
 	var route join.Route
 
@@ -153,7 +154,8 @@ func (s *Scope) Query(
 // Locked calls fn with exclusive use of the connection. fn must not send anything.
 func (s *Scope) Locked(fn func() error) error { return s.scope.Locked(fn) }
 
-// Raw calls fn with the driver's connection. Only functions that the scope or its cursors call may use it.
+// Raw calls fn with the driver's connection. Raw does not take the scope's lock, so call it only from a function that
+// the scope or one of its cursors is running.
 func (s *Scope) Raw(fn func(driverConn any) error) error { return s.scope.Tx().Raw(fn) }
 
 // EnterCallback declares that the running statement waits for the calling goroutine, until leave is called.

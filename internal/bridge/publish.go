@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// WithKeptDecorator returns a context whose messages Inbox.Publisher passes to decorate before it stores them.
+// WithKeptDecorator returns a context whose messages Inbox.Publisher passes to decorate before it keeps them, that is,
+// stores them to be published after the handler's commit.
 func WithKeptDecorator(ctx context.Context, decorate func(*message.Message)) context.Context {
 	return publish.WithDecorator(ctx, decorate)
 }

@@ -35,8 +35,9 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 
 	var failure error
 
+	// A role that lacks privileges may be an operator's role. Its grants then say nothing about the service's role.
 	checkUpkeep := d.checkUpkeepAsService
-	if lacksPrivileges(findings) { // the role may be an operator's, which says nothing about the service
+	if lacksPrivileges(findings) {
 		checkUpkeep = d.checkUpkeep
 	}
 
@@ -55,6 +56,7 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 	return findings, failure
 }
 
+// privileges is the name of the finding about missing privileges. Package schema uses the same name.
 const privileges = "privileges"
 
 func lacksPrivileges(findings []Finding) bool {
@@ -63,15 +65,15 @@ func lacksPrivileges(findings []Finding) bool {
 
 func (d Doctor) isForbidden(err error) bool { return d.DB.Engine.ClassifyError(err) == store.Forbidden }
 
-// checkAccess reports missing privileges and row-level security. Any other reason why the tables are unusable is an
-// error.
+// checkAccess reports missing privileges and row-level security. It leaves an unfit setting of the server to
+// checkDurability, which names the setting. Any other reason why the tables are unusable is an error.
 func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 	findings, err := schema.For(d.DB).Risks(ctx)
 	if err == nil && !lacksPrivileges(findings) {
 		err = schema.For(d.DB).Ready(ctx)
 	}
 
-	if d.DB.Engine.ClassifyError(err) == store.Misconfigured { // checkDurability names the setting
+	if d.DB.Engine.ClassifyError(err) == store.Misconfigured {
 		return findings, nil
 	}
 
@@ -149,7 +151,8 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 
 	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
 
-	entries, err := operator.For(d.DB).Summarize(ctx, overdue) // only the message has the topic
+	// The findings name the topic, which only the stored message has.
+	entries, err := operator.For(d.DB).Summarize(ctx, overdue)
 	for _, e := range entries {
 		findings = append(findings, describeOverdue(e, paused))
 	}
@@ -197,7 +200,8 @@ func describeOverdue(first operator.Entry, paused []string) Finding {
 }
 
 const (
-	// upkeepSilence is how long a running upkeep may record nothing. It looks for stale events about once a minute.
+	// upkeepSilence is how long a running upkeep may record nothing. Every upkeep looks for stale events about once a
+	// minute, and records that pass.
 	upkeepSilence = 10 * time.Minute
 	// purgeSilence is how long ago a process with a retention may have purged. It purges twenty times per retention, so
 	// this covers retentions of up to three years.
@@ -259,7 +263,8 @@ func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
 }
 
 // judgeUpkeep reports failing duties, a missing retention and a stopped upkeep. It relies on the passes recorded in the
-// database, because the upkeep may run in another process with other options.
+// database, because the upkeep may run in another process with other options. hasRetention says that this process has a
+// retention; a recorded purge shows that another process has a retention.
 func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (findings []Finding) {
 	running := false
 
@@ -268,7 +273,7 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 		running = running || silence < upkeepSilence
 		hasRetention = hasRetention || (duty.Name == "purge" && silence < purgeSilence)
 
-		// A failing duty is retried within upkeepSilence, so an older failure means that it was switched off.
+		// A failing duty is retried within upkeepSilence, so an older failure belongs to a duty that no longer runs.
 		if duty.Failed > duty.Succeeded && silence < upkeepSilence {
 			findings = append(findings, Finding{
 				Name:    "upkeep",

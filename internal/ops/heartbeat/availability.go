@@ -15,7 +15,7 @@ import (
 type Availability struct {
 	Ready, Unready, Ended    []Run      // the consumer's processes; Ended has the latest end first
 	LastSuccess, LastFailure store.Time // the latest times across these processes
-	Mark                     Mark
+	Mark                     Mark       // an operator's statement that the consumer may be without a process
 	// Unnamed reports that the consumer is only a placeholder for a program's handlers under the middleware, none of
 	// which has reported a message yet.
 	Unnamed bool
@@ -42,7 +42,8 @@ const (
 	minRestarts = 3
 )
 
-// Availability returns the evidence for each consumer that is on the roster, or that a current process reports.
+// Availability returns the evidence for each consumer that is on the roster (the stored list of expected consumers, see
+// roster.go), or that a current process reports (see [Process.isCurrentAmong]).
 func (s Snapshot) Availability() map[string]Availability {
 	processes := s.Processes()
 	consumers := make(map[string]entry)
@@ -72,9 +73,9 @@ func (s Snapshot) Availability() map[string]Availability {
 	return all
 }
 
-// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor. A process that has
-// long run beside it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same
-// Program.
+// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor: a later process of the
+// same program. A process that has long run beside p is no successor, because it may do other work: all roles of a
+// binary, and all binaries from "go build main.go", have the same Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
 	isSuccessor := func(other Process) bool {
 		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
@@ -144,9 +145,9 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 	return a
 }
 
-// noteRestartLoop counts the processes that have fallen silent since a process was last steady. minRestarts such
-// processes are a restart loop, unless a live process is steady or has long outlived them. During a loop, no process
-// counts as ready.
+// noteRestartLoop counts the processes that have fallen silent since a process was last steady (see [Beat.isSteady]).
+// minRestarts such processes are a restart loop, unless a live process is steady or has lived more than twice as long
+// as each of them. During a loop, no process counts as ready.
 func (a *Availability) noteRestartLoop(since store.Time) {
 	live := slices.Concat(a.Ready, a.Unready)
 	for _, r := range slices.Concat(live, a.Ended) {
@@ -183,6 +184,8 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	r.Process = p
 	r.State, runs = p.Consumers[e.Consumer]
 
+	// A preset announces its subscription before the first message (package readiness). That announcement stands in
+	// while the process knows nothing else about the consumer's subscription.
 	announced, isAnnounced := p.Topics[e.Topic]
 
 	subscriptionUnknown := r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == ""
@@ -192,11 +195,11 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	}
 
 	switch {
-	case runs || !e.Middleware:
+	case runs || !e.Middleware: // a process always reports the consumers of the inbox's subscribers
 		return r, runs
-	case len(p.Handlers) > 0 && !e.unnamed:
+	case len(p.Handlers) > 0 && !e.unnamed: // inbox.Plugin has listed the handlers
 		return r, slices.Contains(p.Handlers, e.Consumer)
-	case (p.ListsAll && !e.OnDemand) || p.Program != e.Program:
+	case (p.ListsAll && !e.OnDemand) || p.Program != e.Program: // a complete list lacks it, or another program runs it
 		return r, false
 	}
 
@@ -207,8 +210,9 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	return r, r.Assumed
 }
 
-// hasOtherRoleThan reports whether p and other seem to be different roles of one program: p started while other was
-// running the consumer, and p has a consumer that other certainly lacked.
+// hasOtherRoleThan reports whether p and other seem to be different roles of one program: p started less than
+// steadyAfter later than other, other still handled the consumer's messages after that start, and p has a consumer that
+// other certainly lacked.
 func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
 	listIsComplete := other.ListsAll && !other.OnDemand
 	ranBeside := p.Started < other.Consumers[consumer].LastSuccess && between(other.Started, p.Started) < steadyAfter

@@ -122,6 +122,7 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 		s.FirstFailure = cmp.Or(s.FirstFailure, now)
 	}
 
+	// Readers recognise the retries of one event by equal times, see [ConsumerState.IsRetryingOneEvent].
 	if added.Failed > 0 && s.isOneStoredEvent {
 		s.FirstFailure = now
 	}
@@ -223,7 +224,8 @@ func rowName(prefix, consumer string) string {
 	return fmt.Sprintf("%s%x", prefix, hash[:8])
 }
 
-// document is a value that is stored in rows.
+// document is a value that is stored as JSON in notes, which are named rows of the upkeep table. Each process has a
+// Beat. The other three types are the consumers' documents, which all processes share.
 type document interface {
 	Beat | history | entry | Mark
 }
@@ -344,6 +346,7 @@ func addToHistories(
 func writeRows(ctx context.Context, db *store.DB, tx *store.Tx, rows []store.Note) error {
 	const perStatement = 100
 
+	// Several statements need a transaction, so that no reader sees half a document.
 	if len(rows) > perStatement {
 		if err := tx.RequireAtomic(); err != nil {
 			return err

@@ -33,7 +33,8 @@ func (t *Tracker) handlers() map[string]bool {
 	return t.Handlers()
 }
 
-// HandlerNames returns the printable names of the running handlers that may be consumers, in order.
+// HandlerNames returns the sorted printable names of the running handlers, without the handlers of
+// inbox.WithoutHandlers.
 func (t *Tracker) HandlerNames() (names []string) {
 	for name := range t.handlers() {
 		if !slices.Contains(t.Excluded, name) {
@@ -49,8 +50,8 @@ func (t *Tracker) HandlerNames() (names []string) {
 // addQuietHandlers adds a consumer for each quiet handler, which is a handler that has had no message yet. It reports
 // whether the list of consumers is complete now.
 //
-// A router does not tell which handlers have the middleware. So no consumer is added unless the middleware wraps as
-// many quiet handlers as the routers have, and each subscriber of the inbox has its handler's name.
+// A router does not tell which handlers have the middleware. So consumers are added only if the middleware wraps at
+// least as many quiet handlers as the routers have, and each subscriber of the inbox has its handler's name.
 func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 	var quiet []string
 
@@ -73,7 +74,7 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 
 	for _, name := range quiet {
 		if !slices.Contains(t.Excluded, name) {
-			t.Of(name)
+			t.Of(name) // adds the consumer
 		}
 	}
 

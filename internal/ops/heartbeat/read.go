@@ -14,14 +14,14 @@ type Snapshot struct {
 	now       store.Time
 	beats     []stored[Beat]
 	histories []stored[history]
-	entries   map[string]stored[entry] // by consumer
-	marks     map[string]stored[Mark]  // by consumer
+	entries   map[string]stored[entry] // the roster, by consumer
+	marks     map[string]stored[Mark]  // the operators' marks, by consumer
 }
 
 // Now returns the time of the snapshot, on the database's clock.
 func (s Snapshot) Now() time.Time { return s.now.Time() }
 
-// Read reads all documents.
+// Read reads all documents: the heartbeats, and the consumers' histories, roster entries and marks.
 func Read(ctx context.Context, db *store.DB) (Snapshot, error) {
 	return store.Query(ctx, db, func(tx *store.Tx) (Snapshot, error) { return readSnapshot(ctx, db, tx) })
 }
@@ -112,7 +112,8 @@ func (s Snapshot) Processes() []Process {
 	return append(alive, ended[:min(len(ended), maxEnded)]...)
 }
 
-// isReplacedBy reports whether live processes run all consumers of p.
+// isReplacedBy reports whether some process is alive, and the live processes run all consumers that p had not
+// unsubscribed.
 func (p Process) isReplacedBy(alive []Process) bool {
 	for name, c := range p.Consumers {
 		runs := func(other Process) bool {
@@ -171,6 +172,7 @@ func (s Snapshot) expiredRows() (names []string) {
 	}
 
 	for _, h := range s.histories {
+		// merge drops the minutes that are older than an hour.
 		if len(h.value.Series.merge(nil, minuteOf(s.now))) == 0 {
 			names = append(names, h.rows...)
 		}

@@ -8,8 +8,8 @@ import (
 )
 
 // The roster lists the consumers that some process should run. Unlike a heartbeat, an entry does not expire, so a
-// consumer whose processes have ended stays down until an operator marks it. Earlier versions write no entries, and
-// ignore them.
+// consumer whose processes have ended stays down until an operator marks it. Earlier versions of the library neither
+// write nor read entries.
 
 // entry is a consumer on the roster, as its latest process ran it.
 type entry struct {
@@ -22,7 +22,8 @@ type entry struct {
 	Topic      string `json:"topic,omitempty"`     // set if the subscription was announced (package readiness)
 
 	Started store.Time `json:"started"` // the start of the latest process that ran the consumer
-	// Steady is a recent time at which a steady process was ready for the consumer, or else when the entry was added.
+	// Steady is a recent time at which a steady process (see [Beat.isSteady]) was ready for the consumer, or else the
+	// start of the process that added the entry.
 	Steady store.Time `json:"steady"`
 
 	unnamed bool // see [Availability]
@@ -39,11 +40,12 @@ func (b Beat) entryOf(consumer string) entry {
 	}
 }
 
-// rosterInterval is how often a steady process renews its entries. While its heartbeat exists, readers use that
-// instead.
+// rosterInterval is how often a steady process renews its entries. An entry may lag behind, because readers use the
+// process's heartbeat for as long as that exists.
 const rosterInterval = time.Minute
 
-// dueForRoster returns the consumers whose entries this process has not written yet, or should renew.
+// dueForRoster returns the consumers whose entries this process has not written yet, whose topics have changed, or
+// whose entries it should renew.
 func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	for name, c := range b.Consumers {
 		written, hasEntry := w.rostered[name]
@@ -84,7 +86,8 @@ func addToRoster(ctx context.Context, db *store.DB, tx *store.Tx, b Beat, consum
 			e.Started = max(e.Started, before.Started)
 			e.Steady = before.Steady
 
-			if b.Consumers[name].Counts == (Counts{}) && e.Topic == "" { // only a message shows the topic
+			// Only a message shows the topic, so a process that has had no message keeps the known topic.
+			if b.Consumers[name].Counts == (Counts{}) && e.Topic == "" {
 				e.Topic = before.Topic
 			}
 		} else if len(roster) >= maxEntries {
@@ -148,7 +151,7 @@ func (s Snapshot) markOf(e entry) Mark {
 func (s Snapshot) retiredRows() (names []string) {
 	for name, mark := range s.marks {
 		e := s.entries[name]
-		e.value.Consumer = name
+		e.value.Consumer = name // markOf needs the name even if the consumer has no entry
 
 		if s.markOf(e.value).Kind == Retired && between(max(mark.value.At, e.value.Steady), s.now) > keepRetired {
 			names = append(names, mark.rows...)

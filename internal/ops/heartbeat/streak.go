@@ -35,9 +35,9 @@ func (s ConsumerState) IsRetryingOneEvent() bool {
 	return s.Subscribed && s.FirstFailure != 0 && s.FirstFailure == s.LastFailure
 }
 
-// endInterruptedStreaks restarts a consumer's streak if another process has had a success since this process's last
-// failure. Readers cannot do that: a heartbeat has only the first and the last failure. The database is read only if
-// failures resume after a pause.
+// endInterruptedStreaks restarts a consumer's streak in next if another process has had a success since this process's
+// last failure. Readers cannot do that, because a heartbeat has only the first and the last failure, and not the pauses
+// between them. The database is read only if failures resume after a pause of more than maxRepeatPause.
 func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next Beat) error {
 	var resumed []string
 

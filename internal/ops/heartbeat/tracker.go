@@ -2,10 +2,10 @@
 //
 // Handlers only count in memory, in a [Tracker]. While Inbox.Run runs, a [Writer] stores the counts every few seconds
 // in the process's own document, and once a minute moves them into one document per consumer, which covers the last
-// hour. The process that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of
-// it, and [Snapshot.Availability] says for which consumers some process is ready.
+// hour. The process that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all
+// documents, and [Snapshot.Availability] says for which consumers some process is ready.
 //
-// Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents
+// Documents are rows of the upkeep table, so they need neither a migration nor new privileges. The consumers' documents
 // are changed under the lock of one row. In memory, Tracker.mu guards additions to the tracker, Consumer.mu a
 // consumer's running attempts, and Failures.mu its failing events.
 package heartbeat
@@ -51,14 +51,14 @@ type Tracker struct {
 	Publishing func() []identity.Key
 }
 
-// Of returns a consumer's counters.
+// Of returns a consumer's counters, and adds the consumer if it is new.
 func (t *Tracker) Of(consumer string) *Consumer {
 	known := t.all()
 	if c := known[consumer]; c != nil {
 		return c
 	}
 
-	if c := known[otherConsumers]; c != nil {
+	if c := known[otherConsumers]; c != nil { // the tracker is full
 		return c
 	}
 
@@ -199,7 +199,7 @@ func (c *Consumer) ready(handlerRuns bool) error {
 
 	for _, p := range probes {
 		if err := p.Err(); err != nil {
-			c.isProbed.Store(false)
+			c.isProbed.Store(false) // the next message may come from a new subscription, see NoteSubscriptionOf
 
 			return err
 		}
@@ -249,6 +249,7 @@ func (c *Consumer) observe() (s ConsumerState) {
 	s.Unsubscribed = c.hasSubscribed && len(c.subscriptions) == 0
 	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
 
+	// Take the first probe that is not nil.
 	probe := cmp.Or(c.subscriptions...)
 	if probe == nil {
 		probe = c.probe.Load()

@@ -26,7 +26,7 @@ type Writer struct {
 	turn chan struct{} // holds a value while a call of Run writes
 	last Beat          // the last committed heartbeat; guarded by turn
 
-	rostered map[string]store.Time // when this process last wrote each consumer's entry; guarded by turn
+	rostered map[string]store.Time // when this process last wrote each roster entry; guarded by turn
 }
 
 // NewWriter returns a writer without connecting.
@@ -110,7 +110,9 @@ func (w *Writer) beat(ctx context.Context, stopped bool) bool {
 	defer cancel()
 
 	err := w.write(ctx, stopped, true)
-	if w.db.Engine.ClassifyError(err) == store.Locked { // another process's lock must not make this process look dead
+	if w.db.Engine.ClassifyError(err) == store.Locked {
+		// Another process's lock must not make this process look dead, so write only the heartbeat, which needs no
+		// shared lock.
 		err = w.write(ctx, stopped, false)
 	}
 
@@ -119,7 +121,8 @@ func (w *Writer) beat(ctx context.Context, stopped bool) bool {
 	return err == nil
 }
 
-// logFailure logs at debug level: the upkeep's lease is in the same table, and the upkeep reports the cause.
+// logFailure logs only at debug level. The upkeep's lease is in the same table, so the upkeep meets the same failure
+// and reports it.
 func (w *Writer) logFailure(ctx context.Context, text string, err error) {
 	if err != nil && ctx.Err() == nil {
 		w.db.Settings.Logger.Debug(text, watermill.LogFields{"err": err.Error()})

@@ -22,7 +22,7 @@ const (
 	ProcessedEvents Part = iota
 	UnfinishedEvents
 	Outputs
-	Steps
+	Steps          // the rows of the steps table, such as the results of inbox.Once
 	StoredMessages // in an order in which they may be stored again
 )
 
@@ -98,7 +98,8 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 }
 
 // eachChunk reads all rows of a part, and calls write for each chunk. It uses the same kind of transaction as a
-// handler, because the settings of the inbox's own transactions would make PostgreSQL use an index.
+// handler, because the settings of the inbox's own transactions would make PostgreSQL read the whole table through an
+// index.
 func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
 	tx, err := o.db.Begin(ctx, nil)
 	if err != nil {
@@ -261,7 +262,8 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 		return err
 	}
 
-	// Two connection strings may lead to one database. Write a mark to the destination, and look for it in the source.
+	// Two connection strings may lead to one database. So write a step under a random key to the destination as a mark,
+	// look for that step in the source, and delete it again.
 	mark := identity.Key(uuid.New())
 
 	err = to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })

@@ -74,6 +74,7 @@ func (f Filter) matchesID(id string) bool {
 // List calls yield for each event that matches, until yield returns false. It reads the shortest listing that contains
 // all of them.
 func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) error {
+	// each skips an entry that does not match, and reports whether to continue.
 	each := func(e Entry) bool { return !f.matches(e) || yield(e) }
 
 	var (
@@ -120,14 +121,16 @@ func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) e
 	return nil
 }
 
-// listUnfinished reads the unprocessed events, and then the events whose outputs are not published yet.
+// listUnfinished reads the unprocessed events, and then the processed events whose messages stay stored until their
+// outputs are published.
 func (o *Operator) listUnfinished(ctx context.Context, f Filter, each func(Entry) bool) error {
 	more := true
 
 	err := o.Each(ctx, Unprocessed, store.Position{}, f.Brief, func(e Entry) bool {
 		more = each(e)
 
-		return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan) // the following events are younger
+		// Stop at the first event that is too young, because all following events are even younger.
+		return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan)
 	})
 	if err != nil || !more {
 		return err
@@ -136,8 +139,8 @@ func (o *Operator) listUnfinished(ctx context.Context, f Filter, each func(Entry
 	return o.Each(ctx, Unpublished, store.Position{}, f.Brief, each)
 }
 
-// Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false.
-// If brief, it leaves out their messages. It merges the listings of all shards.
+// Each calls yield for each event of a listing after a position, until yield returns false. If brief is set, the
+// entries lack their messages. Each reads a page at a time, and merges the listings of all shards.
 func (o *Operator) Each(
 	ctx context.Context, l Listing, after store.Position, brief bool, yield func(Entry) bool,
 ) error {

@@ -23,7 +23,11 @@ type Operator struct {
 // For returns the Operator of db, whose engine must implement [Statements].
 func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(Statements), db: db} }
 
-// Statements are the operator's statements that need no ordering lock.
+// Statements are the operator's statements that need no lock on an ordering key. Package queue has the others.
+//
+// A step is a named value that is stored with an event: the result of an inbox.Once, or a fact that the inbox keeps,
+// such as a resolution (see resolution.go). A note is a named text in the upkeep table. A seq numbers the stored
+// messages in the order of storing.
 type Statements interface {
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as
 	// processed.
@@ -44,8 +48,8 @@ type Statements interface {
 
 	// Page returns the positions of the next events of a listing.
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
-	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text,
-	// unless it is empty.
+	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text. It
+	// skips the test if the text is empty.
 	ScanDeadLetters(
 		ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
 	) ([]Candidate, error)
@@ -156,8 +160,9 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 	return known, err
 }
 
-// forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its
-// outputs.
+// forgetPlaceholders deletes an event's placeholders, with their copies of its outputs. A placeholder is a record under
+// the event's former identity. It makes old processes, which still use that identity, skip the event; see
+// inbox.WithFormerIdentity.
 func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
 	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) (found []identity.Key, err error) {
 		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
@@ -170,7 +175,8 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 				continue
 			}
 
-			// The placeholder may have been deleted, and an old process may have recorded the event since.
+			// Check that the record is still this event's placeholder. The placeholder may have been deleted, and an
+			// old process may have recorded the event under the same key since.
 			writer, _, err := tx.PlaceholderOf(ctx, l.To)
 			if err != nil {
 				return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// pausePrefix precedes the consumer in the name of a pause's note.
+// pausePrefix precedes the consumer in the name of a pause's note, which is a row of the upkeep table.
 const pausePrefix = "pause "
 
 // PauseRecord has the fields of inbox.Attribution. It is stored as JSON in the text of a pause's note, which earlier

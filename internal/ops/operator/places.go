@@ -23,7 +23,7 @@ type Place uint8
 const (
 	InUnfinished Place = iota
 	InDeadLetters
-	InSteps
+	InSteps // the results of inbox.Once, original messages of edits, and resolutions
 	InOutputs
 	endOfPlaces
 )
@@ -136,7 +136,8 @@ func (s Search) covers(place Place) bool {
 	}
 }
 
-// scannedText returns the text that makes a row a candidate. Events that were given up are found by their resolutions.
+// scannedText returns the text that makes a row a candidate. That is s.Payload, except in a search for given-up events
+// without a payload: it looks for the steps that hold a resolution (see resolution.go).
 func (s Search) scannedText(place Place) []byte {
 	if len(s.Payload) == 0 && s.State == stateGivenUp && place == InSteps {
 		return []byte(resolutionStart)
@@ -245,7 +246,8 @@ func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e En
 
 func outputsContain(encoded, text []byte) bool {
 	outputs, err := wire.DecodeOutputs(encoded)
-	if err != nil { // a newer version has written them, and they have the text somewhere
+	if err != nil {
+		// A newer version has written the outputs. The scan has found the text somewhere in them, which has to suffice.
 		return true
 	}
 

@@ -22,10 +22,10 @@ type Rate struct {
 
 // Rates returns the number of events of each consumer in each of the last minutes, the oldest first.
 //
-// It reads up to maxRated events per minute. If only some minutes reach that limit, it reads again, and divides the
-// whole hour's limit among these minutes, so that a burst among quiet minutes is counted. A minute that still reaches
-// its limit is extrapolated from the time of the last event read. That estimate is right to a few per cent if events
-// arrive evenly, and may be far off otherwise.
+// It reads up to maxRated events per minute. If some minutes reach that limit, but at most half of them, it reads
+// again, and divides the whole hour's limit among these minutes, so that a burst among quiet minutes is counted. A
+// minute that still reaches its limit is extrapolated from the time of the last event read. That estimate is right to a
+// few per cent if events arrive evenly, and may be far off otherwise.
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	rates := make(map[string]*Rate)
 	err := o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).addRates(ctx, rates) })

@@ -35,7 +35,7 @@ type Entry struct {
 	Behind      int64
 
 	UnpublishedSince time.Time
-	outputsStamp     int64 // the stamp of the row with the unpublished outputs
+	outputsStamp     int64 // identifies the commit that wrote the unpublished outputs, see store.OutputsID
 
 	position store.Position // where a listing or a search has found the event
 }
@@ -111,7 +111,8 @@ func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (e
 }
 
 // FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their
-// messages. A UUID also matches in another case, unless the same consumer and source have it in the given case.
+// messages. A UUID also matches in lower or upper case. If a consumer and source have an exact match, their other
+// spellings are left out.
 func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
@@ -248,7 +249,7 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-// add adds the report of a shard. Only the home shard has duties and pauses.
+// add adds the report of a shard. Only the home shard, which has the upkeep's rows, reports duties and pauses.
 func (r *Report) add(part Report) {
 	r.Duties = append(r.Duties, part.Duties...)
 	r.Paused = append(r.Paused, part.Paused...)
@@ -369,7 +370,7 @@ const (
 	DeadLetters                        // the oldest first
 	NewestDeadLetters                  // the newest first
 	BlockingDeadLetters                // by ordering key, which this listing puts in Position.Seq
-	WaitingOutputs                     // with waiting outputs, the oldest first; not for [Statements.Page]
+	WaitingOutputs                     // with outputs to publish, the oldest first; not for [Statements.Page]
 )
 
 // Backlog returns the number of unfinished messages of each consumer, without dead letters, and within the limits of a

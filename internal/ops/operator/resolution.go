@@ -16,9 +16,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A resolution is stored as a step of its event. So it needs no migration, handled events pay nothing, and every
-// version purges, copies, forgets and erases it with the event. The tab keeps its name apart from the printable names
-// of handlers' steps.
+// resolutionPrefix begins the name of a step that holds a resolution: the record that an event was given up, erased or
+// edited.
+//
+// Steps are the named values that are stored with an event, such as the results of inbox.Once. As a step, a resolution
+// needs no migration, costs handled events nothing, and is purged, copied, forgotten and erased with its event by every
+// version. The tab keeps the name apart from the printable names of handlers' steps.
 const resolutionPrefix = "\tresolved: "
 
 // resolutionStart begins every encoded resolution.
@@ -39,13 +42,14 @@ func IsInternal(s store.Step) bool { return strings.HasPrefix(s.Name, "\t") }
 // Decision says who takes an action, and why. Both texts are printable.
 type Decision struct {
 	By, Reason string
-	Unrecorded bool // the role may not store resolutions
+	Unrecorded bool // store no resolution, because the role lacks the privilege; see ErrUnrecorded
 }
 
 // ErrUnrecorded wraps the error of a role that may not store resolutions. The transaction has changed nothing.
 var ErrUnrecorded = errors.New("the resolution could not be stored")
 
-// AddResolutions completes the entries of processed events. It costs no statement if there are none.
+// AddResolutions adds the resolutions to the entries of processed events. It costs no statement if no event is
+// processed.
 func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.State == stateProcessed })
 	if len(keys) == 0 {

@@ -17,7 +17,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// CancelAll gives up unprocessed events whose messages wait, and returns their number.
+// CancelAll gives up the events whose stored messages wait for an attempt, and returns their number. It skips leased
+// messages, dead letters and processed events.
 func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
@@ -61,9 +62,9 @@ func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []En
 	return nil
 }
 
-// OriginalStep names the step whose result is a message as it was before its first edit. As a step, the original
-// outlives the message and is purged with the event. The tab keeps the name apart from the printable names of handlers'
-// steps.
+// OriginalStep names the step (a value that is stored with an event, like the result of an inbox.Once) that holds a
+// message as it was before its first edit. As a step, the original outlives the message and is purged with the event.
+// The tab keeps the name apart from the printable names of handlers' steps.
 const OriginalStep = "\toriginal message"
 
 // Revision identifies the state of a dead letter that was read with its message. It is "" for other entries.
@@ -141,9 +142,9 @@ func (o *Operator) lockEntries(
 // isInUse reports whether the event has a stored message that lockEntries could not lock, because a worker has it.
 func (e Entry) isInUse(locked store.Keys) bool { return e.IsStored && !locked[e.Key] }
 
-// EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as
-// processed. It returns how many of the given keys were on record. If messages stay in use for too long, the error is
-// [store.ErrInFlight].
+// EraseAll deletes the messages, outputs and steps of events, also under the events' other keys (see [store.Link]), and
+// records the events as processed. It returns how many of the given keys were on record. If messages stay in use for
+// too long, the error is [store.ErrInFlight].
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 
@@ -168,8 +169,9 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 	}
 }
 
-// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again. It
-// returns the keys that it has left alone because their messages are in use.
+// eraseWithLinks erases a key only after the keys that it links to. Erasing a key deletes its links, so in the opposite
+// order an interrupted erasure would not find the linked keys again. eraseWithLinks returns the keys that it has left
+// alone because their messages are in use.
 func (o *Operator) eraseWithLinks(
 	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
 ) (n int64, busy []identity.Key, err error) {
@@ -256,7 +258,8 @@ func (o *Operator) eraseOnShard(
 			return 0, err
 		}
 
-		// An event whose attempts have all been rolled back has steps but no record.
+		// Start from keys and not from the entries: an event whose attempts have all been rolled back has steps, but no
+		// record and therefore no entry.
 		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
 			return slices.Contains(left.busy, key) || left.links[key] != nil
 		})
@@ -285,9 +288,10 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 	return keys
 }
 
-// restorePlaceholders writes the links that mark placeholders again, after the erasure has deleted them. Without its
-// link, a placeholder would look like a record from an old process, and other events with that former identity would be
-// skipped as duplicates.
+// restorePlaceholders writes the links that mark placeholders again, after the erasure has deleted them. A placeholder
+// is a record under a former identity, which makes old processes skip the event; see inbox.WithFormerIdentity. Without
+// its link, a placeholder would look like a record that an old process has written, and other events with that former
+// identity would be skipped as duplicates.
 func restorePlaceholders(
 	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
 ) error {

@@ -27,7 +27,7 @@ type Candidate struct {
 
 	LastError string
 	BytesRead int
-	HasText   bool // the text is in the payload, or elsewhere in the encoded message
+	HasText   bool // the text is somewhere in the row's data, not necessarily in a payload; true for an empty text
 }
 
 // ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
@@ -87,6 +87,7 @@ func (o *Operator) searchPlace(
 
 	slices.SortFunc(matches, func(a, b Match) int { return comparePositions(b.position, a.position) })
 
+	// Drop the matches below next. Some shard has not been scanned that far, so the next call finds them again.
 	matches = slices.DeleteFunc(matches, func(m Match) bool { return comparePositions(m.position, next) < 0 })
 	if len(matches) > s.Limit {
 		next = matches[s.Limit-1].position
@@ -100,7 +101,7 @@ func (o *Operator) searchShard(
 	ctx context.Context, s Search, from Bookmark, initial budget,
 ) (found []Match, next store.Position, left budget, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
-		found = nil
+		found = nil // the transaction may be retried
 		next = from.Position
 		left = initial
 		scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place))
@@ -134,7 +135,7 @@ func (o *Operator) searchShard(
 				left.bytes -= c.BytesRead
 			}
 
-			if len(page) < scanPage {
+			if len(page) < scanPage { // the place has been scanned to its end
 				next = store.Position{}
 
 				break
@@ -166,6 +167,8 @@ func (o *Operator) readMatches(
 		return errorText == "" || strings.Contains(strings.ToLower(lastError), errorText)
 	}
 
+	// The scan of messages has read their last errors. In the other places, only the entries have the last errors, so
+	// these are checked below.
 	for _, c := range page {
 		if c.HasText && (!isMessage || hasError(c.LastError)) {
 			keys = append(keys, c.Key)

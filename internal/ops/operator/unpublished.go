@@ -131,7 +131,7 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 
 // discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored
 // message that only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped.
-// Unless an event is processed, the role needs no access to the outputs.
+// The role needs access to the outputs only if one of the events is processed.
 func (o *Operator) discardUnpublished(
 	ctx context.Context, c *queue.Change, keys []identity.Key, d Decision,
 ) (int, error) {
@@ -168,8 +168,9 @@ func (o *Operator) discardUnpublished(
 	return len(entries), o.recordResolutions(ctx, c.Tx, entries, wire.Discarded, d)
 }
 
-// deleteOutputs deletes the events' outputs, and also their copies under former identities, which an old process would
-// publish on a redelivery. A copy has the stamp of its original.
+// deleteOutputs deletes the events' outputs, and also their copies under former identities (see
+// inbox.WithFormerIdentity). A process that still uses a former identity would publish such a copy on a redelivery. A
+// copy has the same stamp as its original, see [store.OutputsID].
 func (o *Operator) deleteOutputs(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	var rows []store.OutputsID
 

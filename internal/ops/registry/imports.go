@@ -34,10 +34,10 @@ const (
 	maxConsumers = 1000 // an ImportCheck summarises the ids of at most this many consumers
 )
 
-// ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent
-// use.
+// ImportCheck compares the events of an import with the settings that their consumers have recorded (see [record]). It
+// is not safe for concurrent use.
 type ImportCheck struct {
-	own      Settings
+	own      Settings // stand in for the settings of an unknown consumer
 	stored   map[string]record
 	imported map[string]*importedIDs // by consumer
 	found    map[subject]bool
@@ -50,7 +50,7 @@ type subject struct{ consumer, aspect, value string }
 // importedIDs summarises the ids of one consumer.
 type importedIDs struct {
 	first       string
-	hasExpected bool // some id may have the recorded notation
+	hasExpected bool // some id is not free text, so the ids may come from the right column
 }
 
 // CheckImport reads the consumers' records.
@@ -172,7 +172,8 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 		c.imported[name] = ids
 	}
 
-	if ids != nil && given != freeText { // a wrong notation has its own finding
+	// Any notation other than free text counts here, because the switch below reports a wrong notation.
+	if ids != nil && given != freeText {
 		ids.hasExpected = true
 	}
 

@@ -27,10 +27,11 @@ const (
 	writeTimeout = 30 * time.Second
 	lockedPause  = 100 * time.Millisecond
 	retryDelay   = time.Minute
-	reportedFor  = 24 * time.Hour
+	reportedFor  = 24 * time.Hour // how long Conflicts returns a conflict
 )
 
-// notePrefix followed by a consumer's printable name is the name of the note that has the consumer's record.
+// Each consumer's [record] is stored in a note, which is a named row of the upkeep table. The note's name is notePrefix
+// followed by the consumer's printable name.
 const notePrefix = "consumer "
 
 // Settings are the options of an inbox that are compared.
@@ -74,7 +75,8 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 
 	s := sighting{consumer: name, sample: sample{Source: identity.Printable(ev.Source), Notation: notationOf(ev.ID)}}
 
-	if message.HandlerNameFromCtx(ctx) == ev.Consumer { // a name from WithConsumer may span topics
+	// Record the topic only if the handler names the consumer, because a name from WithConsumer may span topics.
+	if message.HandlerNameFromCtx(ctx) == ev.Consumer {
 		topic := message.SubscribeTopicFromCtx(ctx)
 		s.topic = identity.Printable(topic)
 		s.topicIsSource = topic == ev.Source
@@ -182,7 +184,7 @@ func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]re
 
 	for _, row := range rows {
 		var rec record
-		if json.Unmarshal([]byte(row.Text), &rec) == nil { // a row that was just created is empty
+		if json.Unmarshal([]byte(row.Text), &rec) == nil { // skips the empty row that LockNote has just created
 			stored[strings.TrimPrefix(row.Name, notePrefix)] = rec
 		}
 	}
@@ -293,6 +295,7 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 
 	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
 		other := stored[otherName]
+		// Compare only with consumers that this process does not run, and that have started recently.
 		if r.HasSeen(otherName) || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
 			continue
 		}

@@ -114,8 +114,8 @@ func (s *Schema) checkAccess(ctx context.Context, tx *store.Tx, isRelevant func(
 	return fmt.Errorf("%s; %s", summary.Problem, summary.Fix)
 }
 
-// planRowSecurity returns the statement that enables row-level security, if a migration has to. A table that is added
-// to protected tables is protected even without the option.
+// planRowSecurity returns the statement that enables row-level security, if a migration has to run it. requested says
+// that the option is set. If all existing tables are protected, a new table is protected even without the option.
 func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalog, requested bool) ([]string, error) {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {

@@ -41,7 +41,7 @@ func Additions(forEvents, forOutputs string) []Addition {
 	}
 }
 
-// addedSinceLegacy has the columns that the conversion adds to legacy tables.
+// addedSinceLegacy has the columns that the conversion adds to tables of the legacy format, see [Converter].
 var addedSinceLegacy = map[string][]string{
 	"payloads": {"ordering_key", "requeued", "not_before", "rejected"},
 	"upkeep":   {"succeeded_at", "failed_at", "last_error"},
@@ -52,7 +52,9 @@ func (s Shape) Columns() []string { return strings.Split(s.Key+", "+s.Others, ",
 
 // Catalog describes the tables that exist under the names of an inbox.
 type Catalog struct {
-	Version int // the highest recorded version, or the version before a dropped addition; 0 if there is none
+	// Version is the highest recorded version, or 0 if there is none. If the columns of an [Addition] have been
+	// dropped, it is the version before that addition.
+	Version int
 
 	columns   map[string][]string // by [Shape].Name
 	additions []Shape             // the additions of which at least one column exists
@@ -92,8 +94,9 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 	return c, err
 }
 
-// readAdditions checks that the columns of applied additions exist. If an addition was dropped, it lowers c.Version,
-// which makes that migration pending again. It skips tables of a newer version, which may have moved the columns.
+// readAdditions checks that the columns of applied additions exist. If all columns of an addition were dropped, it
+// lowers c.Version, which makes that migration pending again. It skips tables of a newer version, which may have moved
+// the columns.
 func (c *Catalog) readAdditions(ctx context.Context, tx *store.Tx, e Migrator) (err error) {
 	all := e.Additions()
 	if c.Version > all[len(all)-1].Version {

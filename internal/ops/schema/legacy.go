@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Converter is implemented by the engines that had the legacy format.
+// Converter is implemented by the engines that had the legacy format, which is the format of the tables up to
+// [store.LastLegacyVersion].
 type Converter interface {
 	// Conversion returns the statements to run before and after all migrations to convert legacy tables. They contain
 	// the placeholders of [store.Tables.Fill].
@@ -20,8 +21,9 @@ type Converter interface {
 	LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error)
 	// ChangeKeys changes the keys of events with their outputs and messages, unless the new key is already on record.
 	ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error
-	// FenceLegacyKeys makes the claims of a legacy process fail if their key has an implausible time. That process
-	// would not find the converted records, and would handle their events again.
+	// FenceLegacyKeys makes the claims of a process that still uses the legacy format fail if their key has an
+	// implausible time. Otherwise that process would not find the converted records, and would handle their events
+	// again.
 	FenceLegacyKeys(ctx context.Context, tx *store.Tx) error
 }
 

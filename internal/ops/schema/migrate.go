@@ -105,7 +105,8 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 		return p, err
 	}
 
-	if p.found.HasTable("ledger") { // the upkeep partitions an existing ledger
+	// Migrations partition only a new ledger. Package upkeep converts an existing ledger.
+	if p.found.HasTable("ledger") {
 		layout.Period = 0
 	}
 
@@ -147,7 +148,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 
 // inspectTables reads the catalog, and fails unless Migrate can work with the tables.
 func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, error) {
-	// Without a policy, the tables would seem to have no version.
+	// If row-level security hid the rows of the migrations table, the tables would seem to have no version.
 	if err := s.checkAccess(ctx, tx, func(gap AccessGap) bool { return gap.Silent }); err != nil {
 		return Catalog{}, err
 	}
@@ -166,7 +167,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 		return found, nil
 	}
 
-	// Another program's table may have the same columns.
+	// Another program's table may have the ledger's name and columns, so check its key too.
 	err = s.ProbeTable(ctx, tx, shapes[0]) // the first shape is the ledger
 	if errors.Is(err, store.ErrNotMigrated) {
 		err = foreignTableError(s.db.Tables.Ledger, "its primary key or its columns differ")
@@ -207,7 +208,8 @@ func (s *Schema) Probe(ctx context.Context, tx *store.Tx) error {
 
 func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 	for _, shape := range shapes {
-		if shape.Name == "migrations" { // services may not write to it
+		// A probe may need the privilege to insert, and a service's role may only read the migrations table.
+		if shape.Name == "migrations" {
 			continue
 		}
 

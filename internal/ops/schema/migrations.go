@@ -11,8 +11,8 @@ import (
 )
 
 // Migration leads from the previous version of the tables to Version. Its statements can be repeated, and record the
-// version. Released commands refuse tables whose highest version they do not know, so a migration that they can ignore
-// records -Version.
+// version. Released commands refuse tables whose highest version they do not know. So a migration that these commands
+// can ignore records -Version, which does not raise the highest version.
 type Migration struct {
 	Version    int
 	Statements []string
@@ -24,8 +24,8 @@ type Layout struct {
 	RowSecurity bool
 }
 
-// ReadMigrations reads the files migrations/NNN_name.sql, ordered by version. A semicolon followed by an empty line
-// ends a statement; pgx refuses several statements at once.
+// ReadMigrations reads the files migrations/NNN_name.sql, ordered by version. It splits each file into statements,
+// because pgx refuses several statements at once. A semicolon followed by an empty line ends a statement.
 func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) {
 	entries, err := fs.ReadDir(files, "migrations")
 	if err != nil {
@@ -54,8 +54,8 @@ func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) 
 	return migrations, nil
 }
 
-// ExportMigrations returns the migrations for another migration tool. They refuse legacy tables, which only Migrate
-// converts.
+// ExportMigrations returns the migrations for another migration tool. The exported migrations fail on tables of the
+// legacy format, which only Migrate converts.
 func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, error) {
 	migrations, err := e.Migrations(t, layout)
 
@@ -70,7 +70,8 @@ func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, e
 	return migrations, err
 }
 
-// statementsAfter returns the statements of all migrations after a version, which may be newer than this library.
+// statementsAfter returns the statements of all migrations after a version. It returns none if the version is newer
+// than this library.
 func statementsAfter(version int, migrations []Migration) (statements []string) {
 	for _, m := range migrations {
 		if m.Version > version {

@@ -65,8 +65,8 @@ func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 	return nil
 }
 
-// dropOldPartitions drops partitions that are older than the retention. With an archive, it leaves emptying them to the
-// purge, which reads all rows anyway, and can continue after an interruption.
+// dropOldPartitions empties and drops partitions that are older than the retention. With an archive, it drops only the
+// partitions that the purge has emptied. The purge reads all rows anyway, and can continue after an interruption.
 func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 	if u.Retention == 0 {
 		return nil
@@ -147,9 +147,12 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 	return now, partitions, err
 }
 
-// tablesToPurge returns the ledger, or its partitions. If dropping is set, it leaves out partitions that are too young,
-// or that will be emptied as a whole. If an unprocessed event keeps a partition until twice the retention has passed,
-// that partition's rows are purged after all.
+// tablesToPurge returns the ledger, or its partitions.
+//
+// If dropping is set, dropOldPartitions empties old partitions as a whole. tablesToPurge then returns only the
+// partitions without a period, such as the default partition, and those that dropOldPartitions does not empty. With an
+// archive, these are all partitions that are older than the retention. Otherwise they are the partitions that still
+// exist after twice the retention, because an unprocessed event has kept them.
 func (u *Upkeep) tablesToPurge(
 	ctx context.Context, tx *store.Tx, now time.Time, dropping bool,
 ) (tables []store.Table, err error) {
@@ -215,6 +218,8 @@ const (
 // inTxWithLockRetries is like inTx, and repeats a transaction that did not get its locks in time.
 func (u *Upkeep) inTxWithLockRetries(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
 	for attempt := 1; ; attempt++ {
+		// The limits double only if they include a statement limit, which the engine sets for statements that hold a
+		// lock which others need.
 		if limits.Statement > 0 && attempt%lockDoubles == 0 {
 			limits.Lock *= 2
 			limits.Statement *= 2

@@ -84,7 +84,7 @@ func cutoff(now store.Time, age time.Duration) store.Time {
 }
 
 // purgeTables deletes old rows in batches, each of which continues after the previous batch. If dropping is set, it
-// skips partitions that will be dropped as a whole.
+// skips partitions that will be dropped as a whole. The pass should finish within interval, see defaultShare.
 func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
 	shards, err := u.DB.Shards(ctx)
 	if err != nil {
@@ -146,13 +146,13 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		untimedErr := p.purgeUntimed(ctx, table)
 		failed := errors.Join(pastErr, futureErr, untimedErr)
 
-		// A partition may have been dropped meanwhile.
+		// A missing partition is no failure, because it may have been dropped meanwhile.
 		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) {
 			err = errors.Join(err, failed)
 		}
 	}
 
-	// Delete old steps until a batch is not full.
+	// Delete the old steps (results of inbox.Once) whose events are not on record, until a batch is not full.
 	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
 		err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
 			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
@@ -288,7 +288,8 @@ func (u *Upkeep) archiveAndDelete(
 				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
 			}
 
-			// A dead letter without its message was stored by a newer version, which has to archive it.
+			// If a dead letter's message could not be decoded, a newer version has stored it. The dead letter stays
+			// until that version archives it.
 			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool {
 				return !e.DeadAt.IsZero() && e.Message == nil
 			})
@@ -393,8 +394,8 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 }
 
 const (
-	// staleAge is the longest pause between two attempts by default. An older event has failed at least once more
-	// since, or nobody handles it.
+	// staleAge is the default of the longest pause between two attempts. An unprocessed event that is older has either
+	// failed again after such a pause, or has no handler.
 	staleAge = 10 * time.Minute
 	maxStale = 100
 )

@@ -10,8 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// shardKeysDuty returns a duty that warns of events whose deliveries went to different shards. It stays silent if its
-// previous pass has already found all of these events.
+// shardKeysDuty returns a duty (a periodic task of the upkeep) that warns of events whose deliveries went to different
+// shards. The duty stays silent if its previous pass has already found all of these events.
 func (u *Upkeep) shardKeysDuty() duty {
 	var reported []identity.Key
 

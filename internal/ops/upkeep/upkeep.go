@@ -128,8 +128,8 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	return nil
 }
 
-// takeLeaseWhenUp takes the lease, and waits during an outage. It does not wait for a missing privilege, because that
-// wait would be logged as if messages were held.
+// takeLeaseWhenUp takes the lease, and waits during an outage. It hides a missing privilege from Outages.Hold and
+// returns that error at once, because Hold would wait for the privilege, and log that wait as if messages were held.
 func (u *Upkeep) takeLeaseWhenUp(ctx context.Context, owner identity.Key) error {
 	var denial error
 
@@ -342,10 +342,10 @@ func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
 const (
 	minPurgingShare = 0.1
 	maxPurgingShare = 0.5
-	longestRest     = 5 * time.Second // so that a step that had to wait does not cause an endless pause
+	longestRest     = 5 * time.Second // so that a batch that had to wait does not cause an endless pause
 )
 
-// restAfter returns the pause after a step, for work that should run for a share of the time.
+// restAfter returns the pause after a batch, for work that should run for a share of the time.
 func restAfter(took time.Duration, share float64) time.Duration {
 	return min(time.Duration(float64(took)*(1/share-1)), longestRest)
 }

@@ -57,6 +57,8 @@ type marks struct {
 // nothing.
 var stackMarks = learnMarks()
 
+// learnMarks finds the return addresses by calling through all digits and reading its own stack. It then checks that
+// another number can be read back, and returns the zero value if not.
 func learnMarks() (m marks) {
 	const allDigits = 3*base*base*base + 2*base*base + 1*base + 0 // the stack has start, 3, 2, 1 and 0, innermost first
 
@@ -85,7 +87,8 @@ func learnMarks() (m marks) {
 	return m
 }
 
-// unwindMark returns the address from which the runtime runs deferred calls after abort.
+// unwindMark returns the address from which the runtime runs deferred calls after abort, which panics or ends its
+// goroutine.
 func unwindMark(abort func()) uintptr {
 	mark := make(chan uintptr)
 

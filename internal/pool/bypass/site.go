@@ -34,7 +34,7 @@ func CallSite() string {
 	)
 
 	callers := stack[:runtime.Callers(1, stack[:])]
-	if end := slices.Index(callers, stackMarks.start); end >= 0 {
+	if end := slices.Index(callers, stackMarks.start); end >= 0 { // drop the frames outside Handler.Run, see mark.go
 		callers = callers[:end]
 	}
 

@@ -24,7 +24,8 @@ type Statement struct {
 	InOuterTx  bool // the statement belongs to a transaction that was begun outside the handler
 }
 
-// Report logs a statement that has lost its context, if the statement may write or may miss the handler's writes.
+// Report logs a statement that has lost its context, if the statement may write or may miss the handler's writes. It
+// also logs a possible write in a transaction that was begun outside the handler.
 func (s *Statement) Report(query *sqltext.Statement) {
 	switch {
 	case s.InOuterTx && !query.PlainRead:
@@ -38,9 +39,12 @@ func (s *Statement) Report(query *sqltext.Statement) {
 	}
 }
 
-// fail returns the error for a statement that cannot finish, and fails the session. The error wraps no other error, so
-// it counts as the handler's failure and not as an outage. A handler may ignore the failure of a deliberate statement,
-// except in a batch, where the batch's other handlers may be the cause.
+// fail returns the error for a statement that cannot finish. The error wraps no other error, so it counts as the
+// handler's failure and not as an outage.
+//
+// fail also fails the session, so that the transaction is not committed, in two cases: if the statement is not
+// deliberate, and in a batch, where the batch's other handlers may be the cause. Otherwise the handler may ignore the
+// error.
 func (s *Statement) fail(problem, fix string) error {
 	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s",
 		CallSite(), problem, fix)
@@ -57,7 +61,7 @@ var (
 	errGivingWay      = errors.New("the pool is stuck, and the handler gives its connection to another handler")
 )
 
-// starvedChecks is how many checks in a row must find that no connection is coming.
+// starvedChecks is how many checks in a row must find that no connection will become free.
 const starvedChecks = 3
 
 // Pool is the pool that a statement takes its connection from.
@@ -185,8 +189,8 @@ func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error
 // lockAdvice is the fix for a statement that waits for its handler's locks.
 const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
 
-// WatchConn is like [Statement.Watch], but takes a connection of database/sql. On an engine that cannot inspect locks,
-// it limits a write's wait instead.
+// WatchConn is like [Statement.Watch], but takes a connection of database/sql. On an engine with a single writer, which
+// cannot inspect locks, it limits a write's wait instead.
 func (s *Statement) WatchConn(
 	ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error,
 ) error {
@@ -206,8 +210,8 @@ func (s *Statement) WatchConn(
 	return err
 }
 
-// Watch calls send, which runs the statement on a backend, and cancels the statement if it waits for the handler's
-// locks.
+// Watch calls send, which runs the statement on the connection with the server's id backend, and cancels the statement
+// if it waits for the handler's locks. If backend is 0, the id is unknown, and the statement is not watched.
 func (s *Statement) Watch(backend int64, send func() error) error {
 	inspector, ok := s.DB.Engine.(store.LockInspector)
 	if !ok || backend == 0 {
@@ -258,8 +262,9 @@ const (
 	unknownChecks = 6
 )
 
-// check inspects the statement once. Without a connection it can neither see nor cancel the statement, so it finally
-// rolls the transaction back, which frees any lock that the statement waits for.
+// check inspects the statement once. Without a connection it can neither see nor cancel the statement. If it has got no
+// connection for Timing.Idle, it rolls the handler's transaction back, which frees any of its locks that the statement
+// waits for.
 func (w *lockWatch) check() (again bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.DB.Timing.Bypass)
 	defer cancel()

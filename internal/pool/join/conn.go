@@ -22,7 +22,7 @@ type conn struct {
 
 	// Set while a handler's goroutine has borrowed the real connection, see [bypass.Statement.Borrow].
 	giveBack func()
-	backend  int64
+	backend  int64 // the server's id of the real connection, or 0
 }
 
 // runner runs statements. It is a real connection, a real transaction or a real prepared statement.
@@ -70,8 +70,10 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	return c.session.steer(route), nil
 }
 
-// beforeJoined is called before a statement in a handler's transaction. It reports whether the statement may be meant
-// to undo an earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
+// beforeJoined is called before a statement in a handler's transaction. The first statement that may write counts as a
+// change to the database session (see [connSession]), and any later statement may be meant to undo that change.
+// beforeJoined reports whether this is such a later statement. If so, the caller passes the statement's error to
+// [connSession.noteResult].
 func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	if c.tx != nil {
 		return false
@@ -92,6 +94,7 @@ func (c *conn) withRealConn(ctx context.Context, route Route, fn func() error) (
 		return fn()
 	}
 
+	// Each idle connection may be broken, so try once more than there are idle connections.
 	for idle := c.driver.pool.Stats().Idle; ; idle-- {
 		err = c.takeReal(ctx, route.Bypass)
 		if c.real == nil {
@@ -154,8 +157,8 @@ func (c *conn) IsValid() bool {
 	return true
 }
 
-// ResetSession is called by database/sql before it reuses the connection. Without this method, it would also discard
-// the connection when a transaction's context ends.
+// ResetSession is called by database/sql before it reuses the connection. If this method did not exist, database/sql
+// would discard the connection when a transaction's context ends.
 func (c *conn) ResetSession(context.Context) error {
 	c.driver.limit.move()
 
@@ -178,7 +181,9 @@ type connSession struct {
 	failed  bool           // a later statement has failed, and may have been meant to undo the change
 }
 
-// steer sends a statement without a handler's context to the transaction that the previous statements have joined.
+// steer remembers the scope of a statement that joins a handler's transaction. It sends a later statement without a
+// handler's context to the same scope while that handler runs. It keeps a route that asks for the pool on purpose, or
+// that reports writes.
 func (cs *connSession) steer(route Route) Route {
 	switch {
 	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()):
@@ -203,8 +208,9 @@ func (cs *connSession) noteResult(err error) {
 	}
 }
 
-// end assumes that the user has undone any change, unless a statement has failed. After such a failure, the real
-// connection is closed after the transaction, instead of passing its state to the pool's next user.
+// end is called when the connection returns to the virtual pool. It assumes that the user has undone any change, unless
+// a statement has failed. After such a failure, the change stays in store.Tx.Leftovers. The real connection is then
+// closed after the transaction, instead of passing its state to the pool's next user.
 func (cs *connSession) end() {
 	if cs.changed && !cs.failed {
 		cs.scope.Tx().Leftovers.Add(-1)

@@ -58,7 +58,7 @@ type Driver struct {
 const maxIdle = 1024
 
 // Open returns a virtual pool, which calls route with each statement's context to find the statement's destination.
-// It calls onLimit when it has removed a connection limit that the user has set on it.
+// If the user sets a connection limit on the virtual pool, the pool removes it and calls onLimit, see [limitMover].
 func Open(pool *sql.DB, route func(context.Context) (Route, error), onLimit func(limit int)) *sql.DB {
 	d := &Driver{pool: pool, route: route, prepared: make(map[string]*poolStmt)}
 
@@ -76,8 +76,8 @@ func (d *Driver) Connect(context.Context) (driver.Conn, error) {
 	return &conn{driver: d}, nil
 }
 
-// Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections
-// leak.
+// Open always fails, to refuse wrappers of drivers, which are its only callers. A wrapper may hide the call of IsValid,
+// and real connections would then leak.
 func (*Driver) Open(string) (driver.Conn, error) {
 	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; " +
 		"wrap the driver of the pool passed to inbox.New")
@@ -128,7 +128,8 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 	return route, nil
 }
 
-// findBypass returns nil unless a handler's goroutine is calling.
+// findBypass returns the guard for a statement that a handler's goroutine sends to the pool. On other goroutines it
+// returns nil.
 func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
 	handler := bypass.Find(d.pool)
 	if handler == nil {

@@ -51,7 +51,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 
 	switch {
 	case s.onPool != nil: // already prepared
-	case c.tx != nil: // the statement may have state, as lib/pq's COPY does
+	case c.tx != nil: // keep a real statement in the transaction, because it may have state, as lib/pq's COPY does
 		if err := c.tx.prepare(ctx, s); err != nil {
 			return nil, err
 		}
@@ -223,8 +223,8 @@ func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) er
 		}
 	}
 
-	// A statement of a sql.Conn must stay on its connection. Any other statement has been back in the virtual pool
-	// since it was prepared.
+	// A statement of a sql.Conn must stay on its real connection. For any other statement, the virtual connection has
+	// returned to the virtual pool since the statement was prepared, which has raised c.uses.
 	anyConn := s.preparedIn != c.uses
 
 	switch {

@@ -27,8 +27,8 @@ type Cursor struct {
 	// harmless.
 	waiting   atomic.Bool
 	interrupt context.CancelFunc // ends the driver's context; nil if the statement's context cannot end
-	unwatch   func() bool
-	draining  *time.Timer // see drainLimit
+	unwatch   func() bool        // stops watching the statement's context
+	draining  *time.Timer        // see drainLimit
 }
 
 // Query calls send with exclusive use of the connection. send runs query with the context that it gets, and opens
@@ -95,7 +95,7 @@ func (c *Cursor) Read(read func() (done bool, err error)) error {
 	defer c.waiting.Store(false)
 
 	done, err := read()
-	if s.cursor != c {
+	if s.cursor != c { // the result has already freed the connection, so read has used only its buffer
 		return err
 	}
 

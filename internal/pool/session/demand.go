@@ -21,8 +21,8 @@ const (
 // If the server does not show lock waits, a statement counts as waiting after timeout/waitsPerTimeout.
 const waitsPerTimeout = 8
 
-// FindDemand returns the resource that others are waiting for while the handler does not use the transaction.
-// connWait limits the wait for another connection, and timeout limits the statements.
+// FindDemand returns the resource that others are waiting for while the handler does not use the transaction. connWait
+// limits the wait for another connection, and timeout limits the statements that look for waiters.
 func (s *Session) FindDemand(connWait, timeout time.Duration) Demand {
 	if s.ctx.Err() != nil || !s.mu.TryLock() { // the transaction has ended, or the handler is inside a statement
 		return NoDemand
@@ -43,6 +43,8 @@ func (s *Session) FindDemand(connWait, timeout time.Duration) Demand {
 
 	inspected := s.ifIdle(inspect)
 	if !inspected {
+		// The connection is busy. If the session sees all statements, the handler is using the transaction. If user
+		// code has the sql.Tx itself, the connection may only seem busy, so try another connection.
 		if !s.exposed.Load() {
 			return NoDemand
 		}
@@ -76,7 +78,8 @@ func (s *Session) GiveWay(reason error) { s.Fail(gaveWay{reason}) }
 // GiveWayNow calls [Session.GiveWay] and also ends the transaction, without waiting for the handler.
 func (s *Session) GiveWayNow(reason error) {
 	s.GiveWay(reason)
-	if s.MayHaveCommitted() { // only the open connection can tell
+	// Only the open connection can tell whether the handler may have committed, so remember that before End.
+	if s.MayHaveCommitted() {
 		s.mayHaveCommitted.Store(true)
 	}
 

@@ -7,8 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// readAheadRows is how many rows of an open result are buffered to free the connection. The server is not idle while it
-// sends a longer result.
+// readAheadRows is how many rows of an open result are buffered to free the connection. A longer result needs no ping,
+// because the server is not idle while it sends the rest.
 const readAheadRows = 100_000
 
 // readAheader is a [Result] that can buffer a part of its rows.
@@ -17,8 +17,9 @@ type readAheader interface {
 	ReadAhead(limit int) (done bool, err error)
 }
 
-// KeepAlive restarts the server's idle limit, which then only ends the transactions of vanished hosts. It reports
-// whether that was impossible because user code has the transaction itself. A running statement needs no ping.
+// KeepAlive pings the server to restart its limit for idle transactions, so that this limit only ends the transactions
+// of vanished hosts. It reports whether the ping was impossible because user code has the sql.Tx itself. A running
+// statement needs no ping.
 func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
 	limiter, ok := s.dialect.(store.IdleLimiter)
 	if !ok || !s.mu.TryLock() {

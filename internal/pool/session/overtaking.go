@@ -7,8 +7,9 @@ import (
 )
 
 // A goroutine waits for another goroutine's nested transaction only while that transaction is in use, because an idle
-// transaction may be waiting for the goroutine. That is a guess. On a pool, the goroutine's write might have waited for
-// the transaction's locks or have failed its commit, but one connection does not conflict with itself.
+// transaction may be waiting for the goroutine. That is a guess. If the goroutine stops waiting and writes or locks
+// rows, it overtakes the transaction. On a pool, the goroutine's write might have waited for the transaction's locks or
+// have failed its commit. Here neither happens, because one connection does not conflict with itself.
 //
 // If the overtaken transaction only commits afterwards, the result is as if the write had waited. If it continues, it
 // may act on rows that have changed under its locks. So the session fails, and the inbox repeats the handler with a
@@ -45,8 +46,8 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 }
 
 // overtake marks the open nested transactions outside the scope as overtaken by the calling goroutine, which is about
-// to write or lock rows before they have ended. Only an InTx overtakes another InTx, because a statement may come from
-// a goroutine that the function of the InTx has started.
+// to write or lock rows before they have ended. An InTx is overtaken only by another InTx, and not by a statement,
+// because the statement may come from a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
 	for _, sp := range sc.session.savepoints {
 		canBeOvertaken := sp.used || (sp.ofInTx && byInTx)
@@ -60,8 +61,8 @@ func (sc *Scope) overtake(byInTx bool) {
 	}
 }
 
-// failIfOvertaken fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not
-// conflicted with sp, or they would wait for ever on a pool.
+// failIfOvertaken fails the session if another goroutine has overtaken sp. The calling goroutine's own writes do not
+// count: if they conflicted with sp, the goroutine would wait for itself for ever on a pool.
 func (s *Session) failIfOvertaken(sp *savepoint) error {
 	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != s.goroutine() }) {
 		return nil

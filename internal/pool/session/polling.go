@@ -23,7 +23,7 @@ const maxReads = 4096
 // guess costs only a repeated transaction.
 type pollDetector struct {
 	began    time.Time     // when the transaction began, if the inbox has chosen its level
-	patience time.Duration // extends the times above
+	patience time.Duration // is added to pollingTime and writingPollingTime, see Session.Patience
 
 	reads  map[string]read // by text and arguments
 	writes int

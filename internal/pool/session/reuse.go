@@ -8,8 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session saves them in three
-// ways:
+// SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session avoids these round trips
+// in three ways:
 //
 //   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the
 //     spare in one round trip, and the commit ends the spare. See [store.SpareKeeper].
@@ -59,13 +59,14 @@ func (s *Session) SavepointUse() SavepointUse {
 	return s.reuse.use
 }
 
-// ReleaseSpare ends the spare savepoint, if writes would cost more inside it.
+// ReleaseSpare ends the spare savepoint, if the engine has a statement for that because writes would cost more inside
+// the spare.
 func (s *Session) ReleaseSpare() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	exists, _ := s.tx.TakeSpare()
-	if !exists || !s.knowsSavepoints() || s.check() != nil { // the commit reports a failure
+	if !exists || !s.knowsSavepoints() || s.check() != nil { // the commit reports the session's failure
 		return nil
 	}
 
@@ -131,7 +132,8 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 }
 
 // checkControl is called before each statement. A statement that does more than read or change rows may depend on real
-// savepoints, so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
+// savepoints. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY. So such a statement stops the
+// reuse of savepoints, and fails the session if an open savepoint was omitted.
 func (s *Session) checkControl(query *sqltext.Statement) error {
 	nothingLeftToStop := len(s.savepoints) == 0 && s.reuse.userControls
 	if nothingLeftToStop || query.DataOnly {

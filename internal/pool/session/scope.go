@@ -101,9 +101,8 @@ func (sc *Scope) EnterCallback() (leave func()) {
 // Owner is the goroutine that calls the handlers.
 type Owner interface{ IsCalling() bool }
 
-// RecogniseOwner lets the session recognise its owner. That saves a [call.Goroutine] for
-// each of the owner's savepoints, which would take a tenth of an event's processor time. It must precede the first
-// handler.
+// RecogniseOwner lets the session recognise its owner. That saves a [call.Goroutine] for each of the owner's
+// savepoints, which would take a tenth of an event's processor time. It must precede the first handler.
 func (s *Session) RecogniseOwner(owner Owner) { s.owner = owner }
 
 // goroutine identifies the calling goroutine within the session.
@@ -115,7 +114,8 @@ func (s *Session) goroutine() string {
 	return call.Goroutine()
 }
 
-// lock takes s.mu, unless the statement that holds s.mu is waiting for the calling goroutine.
+// lock takes s.mu. It fails instead if the statement that holds s.mu is waiting for the calling goroutine, see
+// [Scope.EnterCallback]. If goroutines cannot be told apart, it fails for every caller during such a wait.
 func (s *Session) lock() error {
 	if id := s.callback.Load(); id != nil && (*id == call.Goroutine() || !call.IdentifiesGoroutines()) {
 		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
@@ -137,7 +137,8 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			return ErrEnded
 		}
 
-		if s.cursor != nil && s.cursor.statement.savepoint != nil { // that savepoint ends with the result
+		// An open query may have a savepoint of its own. Buffering the result ends that savepoint.
+		if s.cursor != nil && s.cursor.statement.savepoint != nil {
 			s.bufferResult()
 		}
 
@@ -160,8 +161,8 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			s.bufferResult()
 
 			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
-				// The server refuses all statements until top is rolled back, and its owner may have deferred the
-				// rollback.
+				// The server refuses all statements until top is rolled back. The code that began top may have deferred
+				// its rollback, so roll back now.
 				_ = s.rollBack(top) // a failed rollback fails the session
 
 				continue
@@ -178,8 +179,9 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 	}
 }
 
-// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. A statement does not wait
-// for an InTx, whose function may have started the calling goroutine; only another InTx does.
+// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. forInTx says that the
+// scope is about to begin an InTx. Only then does it wait for another InTx. A statement does not wait for an InTx,
+// because the function of that InTx may have started the calling goroutine.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
 

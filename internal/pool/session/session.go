@@ -39,7 +39,7 @@ type Session struct {
 	turnLimit time.Duration // see SetTurnLimit
 	owner     Owner         // see RecogniseOwner; may be nil
 	requested bool          // the transaction began with an isolation level
-	adapted   bool          // see Adapt
+	adapted   bool          // the inbox has chosen the isolation level, see Adapt
 
 	// These fields are used without mu.
 	callback         atomic.Pointer[string] // see Scope.EnterCallback
@@ -113,7 +113,8 @@ func (s *Session) Check() error {
 func (s *Session) check() error {
 	s.takeReported()
 
-	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
+	// abortedBy is quoted and not wrapped, because callers would mistake it for the error of their own statement.
+	if s.abortedBy != nil {
 		s.failForRetry(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
 	}
 
@@ -148,7 +149,8 @@ func (s *Session) IsInSavepoint() bool {
 	return len(s.savepoints) > 0
 }
 
-// NoteError records the result of statements that ran directly on the transaction.
+// NoteError gets the result of statements that ran directly on the sql.Tx. It fails the session if the error may be a
+// batch's lock timeout, and ignores all other errors.
 func (s *Session) NoteError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,8 +235,9 @@ func (s *Session) Explain(returned error) error {
 	}
 }
 
-// Expose is called before user code gets the sql.Tx itself, whose statements the session cannot see. It engages the
-// transaction's [store.Guard]. If that fails, the transaction is rolled back and the session fails.
+// Expose is called before user code gets the sql.Tx itself, whose statements the session cannot see. It checks the
+// isolation level (see admitExposure), and engages the transaction's [store.Guard], which protects the claims if the
+// server ends the transaction unnoticed. If either fails, the transaction is rolled back and the session fails.
 func (s *Session) Expose() error {
 	s.wrote.Store(true)
 	s.markExposed()
@@ -261,7 +264,9 @@ func (s *Session) admitByGuard(command sqltext.Command) error {
 		return nil
 	}
 
-	// In a batch, the guard sets a savepoint of its own, which the release of an earlier savepoint would also release.
+	// A statement that may end the transaction engages the guard. In a batch, a savepoint command counts as such a
+	// statement: the guard sets a savepoint of its own there, which the release of an earlier savepoint would also
+	// release.
 	keepsTx := command == sqltext.DataCommand || (command == sqltext.SavepointCommand && !s.tx.Batch)
 
 	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
@@ -317,7 +322,8 @@ func (s *Session) checkCommit(effects sqltext.Effects) error {
 	return s.refuseForRetry(errCommitInBatch)
 }
 
-// noteMayCommit is called before a statement that may commit the transaction.
+// noteMayCommit is called before a statement that may commit the transaction. It has the engine identify the
+// transaction first, so that a commit can be detected later (see [store.CommitDetector]).
 func (s *Session) noteMayCommit() {
 	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
 		err := detector.EnsureStamp(s.ctx, s.tx)

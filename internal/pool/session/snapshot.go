@@ -45,9 +45,13 @@ type snapshot struct {
 // own.
 type accesses struct{ hasRead, hasLockedRange, hasMissedRow bool }
 
-// admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the
-// view of the first read. A statement after a write by key may expect that nobody has added a row with that key. A
-// write may expect the same after a write by id has changed nothing, because READ COMMITTED then keeps no lock.
+// admit records an access, and reports whether READ COMMITTED gives the pool's result for it. It does not in these
+// cases:
+//
+//   - A second read expects the view of the first read.
+//   - A statement after a write by key may expect that nobody has added a row with that key.
+//   - A write may expect the same after a write by id has changed nothing, because READ COMMITTED then keeps no lock.
+//   - Any kind of access that the switch does not list may need gap locks.
 func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	switch access {
 	case sqltext.NoAccess:
@@ -65,7 +69,8 @@ func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	return ok
 }
 
-// NoteResult records a write's result. Only the function that is passed to [Scope.Exec] may call it.
+// NoteResult records whether a write by id in a transaction of the user has changed no row, see [accesses.admit]. Only
+// the function that is passed to [Scope.Exec] may call it.
 func (sc *Scope) NoteResult(query *sqltext.Statement, result sql.Result) {
 	if sc.savepoint == nil || query.Access != sqltext.RowWrite || query.TakesLock || query.ReleasesLock {
 		return
@@ -196,7 +201,9 @@ func (s *Session) checkExposure() error {
 	return s.requireIsolation(sql.LevelSerializable)
 }
 
-// followsSnapshot is false if the pool's own level is known to keep no snapshot, or the user has chosen such a level.
+// followsSnapshot reports whether the session has to check statements against the rules at the top of this file. It
+// does on a [SnapshotKeeper] if the inbox has chosen the isolation level, or if the level is REPEATABLE READ or not
+// known yet.
 func (s *Session) followsSnapshot() bool {
 	_, keeps := s.dialect.(SnapshotKeeper)
 
@@ -213,6 +220,7 @@ func (s *Session) admitAccess(access sqltext.Access) bool {
 	case sql.LevelReadCommitted:
 		return !s.needsGapLocks()
 	default:
+		// The inbox's own queries may have taken the snapshot before the handler's statement.
 		if s.tx.HasRead.Load() {
 			s.snapshot.taken = true
 			s.snapshot.outdated = true
@@ -225,8 +233,8 @@ func (s *Session) admitAccess(access sqltext.Access) bool {
 	}
 }
 
-// requireIsolation fails the session, unless the handler must keep its level: the user has chosen the level, or a
-// repetition would repeat work that the handler may have committed.
+// requireIsolation fails the session, so that the inbox repeats the handler at the needed level. If the handler must
+// keep its level, requireIsolation only tells the [Handler], and lets the statement run.
 func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 	if err := s.readIsolation(); err != nil {
 		s.fail(err)

@@ -103,7 +103,9 @@ func (st statement) finish(err error) error {
 		return s.commit(st.savepoint)
 	}
 
-	if st.sent && st.scope.savepoint != nil { // the user may have rolled back to a savepoint of their own
+	// A successful statement shows that the savepoint is no longer aborted: the user may have rolled back to a
+	// savepoint of their own.
+	if st.sent && st.scope.savepoint != nil {
 		st.scope.savepoint.abortedBy = nil
 	}
 
@@ -120,7 +122,9 @@ func (st statement) handleFailure(err error) error {
 	dialect, canAbort := s.dialect.(aborter)
 
 	switch {
-	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
+	case st.ctx.Err() != nil:
+		// When a statement's context ends, drivers close the connection or roll back. Even if the transaction survives,
+		// the statement's outcome is unknown.
 		err = fmt.Errorf("inbox: a statement was interrupted by its context, "+
 			"which ends the handler's whole transaction: %w: %w",
 			st.ctx.Err(), err)
@@ -198,7 +202,8 @@ type stager interface {
 }
 
 // noteStaging remembers the temporary tables that the commit of a nested transaction must clear. The server's catalogue
-// does not record ON COMMIT, so only the statement's text tells.
+// does not record ON COMMIT, so only the statement's text tells. A table with ON COMMIT DROP counts only if a nested
+// transaction creates it.
 func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 	s := sc.session
 

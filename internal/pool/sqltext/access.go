@@ -24,7 +24,7 @@ var rowlessVerbs = strings.Fields(`do release savepoint select set show signal u
 
 // accessCheck finds the [Access].
 type accessCheck struct {
-	verb, second, previous token
+	verb, second, previous token // the first two tokens of the statement, and the latest token
 	search                 searchCheck
 
 	queries   int  // SELECT and TABLE clauses
@@ -95,6 +95,7 @@ func (c *accessCheck) isKnown() bool {
 }
 
 func (c *accessCheck) result(e Effects) Access {
+	// current says that the statement acts on current rows or takes or releases a lock.
 	current := c.inserts() || c.writes || e.LocksRows || e.TakesLock || e.ReleasesLock
 
 	subqueries := c.queries

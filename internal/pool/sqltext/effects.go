@@ -29,6 +29,7 @@ var (
 		pg_try_advisory_lock_shared`)
 	unlockCalls = strings.Fields(`release_lock release_all_locks pg_advisory_unlock pg_advisory_unlock_shared
 		pg_advisory_unlock_all`)
+	// commitVerbs begin the statements that may commit, see Effects.MayCommit.
 	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize rename
 		revoke start truncate unlock`)
 	beforeName = []string{"table", "if", "not", "exists", "pg_temp."} // the words that may precede a new table's name
@@ -58,7 +59,7 @@ func (c *effectsCheck) add(t token) {
 		c.verb = t
 		e.MayCommit = e.MayCommit || t.isAny(commitVerbs)
 		e.Commits = e.Commits || t.is("commit") || t.is("end")
-	case previous == verb && (verb.is("set") || verb.is("use")):
+	case previous == verb && (verb.is("set") || verb.is("use")): // t is the second word
 		e.ChangesSession = e.ChangesSession || !t.is("local")
 	case t == "(":
 		function := previous.unqualified()

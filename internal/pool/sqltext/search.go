@@ -15,7 +15,7 @@ type searchCheck struct {
 	hasKey   bool     // WHERE compares a column with given values
 	hasState bool     // SET changes a column that WHERE compares
 	hasID    bool     // WHERE compares the column "id"
-	widens   bool     // WHERE has OR or NOT
+	widens   bool     // WHERE has OR or NOT, so it may match more rows than the given id
 }
 
 func (c *searchCheck) add(t token) {
@@ -49,6 +49,7 @@ func (c *searchCheck) result() Access {
 	case c.hasID && !c.widens:
 		return RowWrite
 	case c.hasKey && !c.hasState, !c.clause.is("where"), len(c.changed) == 0:
+		// WHERE compares only columns that SET leaves alone, or there is no WHERE, or the statement is a DELETE.
 		return KeyedWrite
 	default: // at READ COMMITTED, such an UPDATE skips the rows that an open transaction is changing to match
 		return CurrentAccess

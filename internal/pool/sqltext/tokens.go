@@ -9,7 +9,8 @@ import (
 // token is a word with its qualifiers, a quoted name, a string literal or a single other character.
 type token string
 
-// ambiguous is the last token of a statement whose rest depends on the server or on its settings.
+// ambiguous replaces the rest of a text that cannot be split safely: a quote or comment is not closed, or its meaning
+// depends on the server or on its settings. It is always the last token.
 const ambiguous token = `\`
 
 // tokens returns the tokens of a statement, without white space and comments.
