@@ -50,7 +50,8 @@ func (l *lineReader) next(wanted func(inbox.Key) bool) (inbox.Entry, error) {
 			return inbox.Entry{}, err
 		}
 
-		if l.number == 1 || decoded.Format != "" {
+		isHeader := l.number == 1 || decoded.Format != ""
+		if isHeader {
 			if err := decoded.checkHeader(); err != nil {
 				return inbox.Entry{}, err
 			}

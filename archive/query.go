@@ -108,9 +108,12 @@ func (m *matcher) mayBeIn(from, to time.Time) bool {
 	return i < len(m.times) && !m.times[i].After(to)
 }
 
+// isMissingFromKeys reports whether the query has Keys, and key is not among them.
+func (m *matcher) isMissingFromKeys(key inbox.Key) bool { return m.keys != nil && !m.keys[key] }
+
 // matchesKey reports whether a row with this key can match.
 func (m *matcher) matchesKey(key inbox.Key) bool {
-	if m.keys != nil && !m.keys[key] && !m.untimedHashes[hashIn(key)] {
+	if m.isMissingFromKeys(key) && !m.untimedHashes[hashIn(key)] {
 		return false
 	}
 
@@ -128,7 +131,7 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 
 // matchesRow reports whether a row matches, given that matchesKey has accepted its key.
 func (m *matcher) matchesRow(e *inbox.Entry) bool {
-	if m.keys != nil && !m.keys[e.Key] && !hasLegacyKey(e) {
+	if m.isMissingFromKeys(e.Key) && !hasLegacyKey(e) {
 		return false
 	}
 
@@ -166,9 +169,11 @@ func hasLegacyKey(e *inbox.Entry) bool {
 		return false
 	}
 
+	const ulidLength = 26
+
 	id := e.Event.ID
 	implausibleTime := inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero()
-	numericID := len(id) == 26 && strings.Trim(id, "0123456789") == ""
+	numericID := len(id) == ulidLength && strings.Trim(id, "0123456789") == ""
 
 	return implausibleTime || numericID
 }

@@ -150,7 +150,8 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 
 	for {
 		e, err := lines.next(s.matchesKey)
-		if err == io.EOF && lines.number > 1 { //nolint:errorlint // a wrapped EOF is a broken connection
+		isPastHeader := lines.number > 1
+		if err == io.EOF && isPastHeader { //nolint:errorlint // a wrapped EOF is a broken connection
 			return true, nil
 		}
 

@@ -79,7 +79,9 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}
 
-	s.Health, err = c.ib.Health(ctx, 0)
+	const defaultTolerance = 0
+
+	s.Health, err = c.ib.Health(ctx, defaultTolerance)
 
 	reading.Wait()
 

@@ -24,7 +24,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // NewEventProcessor replaces [cqrs.NewEventProcessorWithConfig]. Invalid options are reported when a handler is added.
@@ -119,7 +118,7 @@ func NewEventGroupProcessor(
 		}
 
 		ordered, err := routes.add(p.EventGroupName, ordering.Sequence{Subscriber: sub}, scratch, types...)
-		if err != nil || worker.IsWrapped(ordered) {
+		if err != nil || !isExcluded(ordered) {
 			return ordered, err
 		}
 
@@ -192,7 +191,7 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 		}
 
 		sub, err = routes.add(p.HandlerName, sub, scratch, p.CommandName)
-		if err != nil || worker.IsWrapped(sub) {
+		if err != nil || !isExcluded(sub) {
 			return sub, err
 		}
 

@@ -66,18 +66,22 @@ func (r *routes) add(
 		return nil, err
 	}
 
-	if worker.IsWrapped(sub) {
+	if isExcluded(sub) {
+		r.addExcluded(name, back, types...)
+	} else {
 		r.set(name, route{
 			types:   types,
 			known:   applyMiddlewares(r.outside, wrapped),
 			unknown: inbox.RecordErrors(skipIfIgnored(back)),
 		})
-	} else {
-		r.addExcluded(name, back, types...)
 	}
 
 	return sub, nil
 }
+
+// isExcluded reports whether [inbox.WithoutHandlers] names a handler, given the subscriber that Inbox.WrapHandler has
+// returned for the handler. WrapHandler leaves the subscriber of such a handler unwrapped.
+func isExcluded(sub message.Subscriber) bool { return !worker.IsWrapped(sub) }
 
 // addExcluded adds a handler that [inbox.WithoutHandlers] names.
 func (r *routes) addExcluded(name string, back message.HandlerFunc, types ...string) {

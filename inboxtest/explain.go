@@ -20,17 +20,18 @@ func (r *requirement) checkEffect(when string, d delivery) {
 
 	run := r.env.faults.latestRun()
 	// A rollback after a failed savepoint statement is the inbox's own, not the handler's.
-	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") {
+	savepointFailed := strings.Contains(run.failed, "SAVEPOINT ")
+	if run.endedTx && !savepointFailed {
 		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. Leave that to the inbox, "+
 			"which commits the writes with the event's record after the handler returns (%s).", when)
 	}
 
 	r.checkHandler(d)
 
-	fresh := !r.committed && d.isRecorded()
-	r.committed = r.committed || fresh
+	isFirstCommit := !r.committed && d.isRecorded()
+	r.committed = r.committed || isFirstCommit
 
-	if fresh {
+	if isFirstCommit {
 		r.checkIDs()
 	}
 
@@ -41,9 +42,9 @@ func (r *requirement) checkEffect(when string, d delivery) {
 		r.t.Fatalf("inboxtest: %s. The transaction was rolled back, but the effect is %+d instead of 0: the handler "+
 			"writes outside of the transaction, through a *sql.DB or a connection of its own, and each redelivery "+
 			"repeats the write. %s", when, effect, useTx)
-	case fresh && effect == 0:
+	case isFirstCommit && effect == 0:
 		r.explainMissing(when, run)
-	case fresh && effect != 1:
+	case isFirstCommit && effect != 1:
 		r.t.Fatalf("inboxtest: %s. The handler was committed once, but the effect is %+d instead of +1: "+
 			"the count must increase by one for each message (count orders, not their rows), and the handler must "+
 			"keep no state from runs that were rolled back.", when, effect)
@@ -80,11 +81,6 @@ func (r *requirement) checkFirstRun() {
 // checkHandler notices handlers that fail by themselves, and messages that do not reach the handler.
 func (r *requirement) checkHandler(d delivery) {
 	r.t.Helper()
-
-	const (
-		sqliteBusy   = 5
-		sqliteLocked = 6
-	)
 
 	var database interface{ Code() int }
 

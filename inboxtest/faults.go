@@ -18,11 +18,15 @@ var (
 // busy database in its Code, and MySQL a deadlock in its Number.
 type conflict struct{ Number uint16 }
 
-const deadlock = 1213 // MySQL's ER_LOCK_DEADLOCK
+const (
+	deadlock     = 1213 // MySQL's ER_LOCK_DEADLOCK
+	sqliteBusy   = 5
+	sqliteLocked = 6
+)
 
 func (conflict) Error() string    { return "inboxtest: injected conflict with another transaction" }
 func (conflict) SQLState() string { return "40001" }
-func (conflict) Code() int        { return 5 }
+func (conflict) Code() int        { return sqliteBusy }
 func (conflict) Unwrap() error    { return errInjected }
 
 var errAnswerLost = errors.New("inboxtest: the commit succeeded but its response was lost")
@@ -127,7 +131,12 @@ func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	defer f.mu.Unlock()
 
 	besideHandler := f.working != nil && f.working != c
-	if !f.plan.needsContext || !besideHandler || c.begunForMessage || isOfMessage(ctx) || bridge.IsPlainRead(query) {
+	if !f.plan.needsContext || !besideHandler {
+		return nil
+	}
+
+	hasContext := c.begunForMessage || isOfMessage(ctx)
+	if hasContext || bridge.IsPlainRead(query) {
 		return nil
 	}
 
@@ -169,7 +178,8 @@ func (f *faults) onEnd(c *conn, commit bool) error {
 		return nil
 	}
 
-	if !commit || !c.ranHandler || f.working != nil || len(f.plan.commits) == 0 {
+	commitsHandlersWork := commit && c.ranHandler && f.working == nil
+	if !commitsHandlersWork || len(f.plan.commits) == 0 {
 		return nil
 	}
 

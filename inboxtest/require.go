@@ -142,14 +142,17 @@ func (r *requirement) failStatements() {
 
 	if effect == 1 { // otherwise something else is wrong, which the next commit shows
 		r.endContext = true
-		r.deliverFailing(0)
+		r.deliverFailing(noStatement)
 		r.endContext = false
 	}
 }
 
-// deliverFailing delivers the message once, and fails the handler's statement with the given number (from 1; 0 fails
-// none). It then refuses the commit, so that the event stays new for the next call. If the handler succeeds despite the
-// fault, its effect must be in the transaction.
+// noStatement is a number that no statement has, so no statement fails.
+const noStatement = 0
+
+// deliverFailing delivers the message once, and fails the handler's statement with the given number, counted from 1.
+// It then refuses the commit, so that the event stays new for the next call. If the handler succeeds despite the fault,
+// its effect must be in the transaction.
 func (r *requirement) deliverFailing(statement int) (effect int, failed string) {
 	r.t.Helper()
 

@@ -168,7 +168,9 @@ func (g *gauges) queryHealth(ib *inbox.Inbox) (inbox.Health, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), g.timeout)
 		defer cancel()
 
-		health, err := ib.Health(ctx, 0)
+		const defaultTolerance = 0
+
+		health, err := ib.Health(ctx, defaultTolerance)
 		// Health also reads failing events, which the role may not be allowed to see.
 		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)

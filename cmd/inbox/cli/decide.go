@@ -44,12 +44,15 @@ var (
 	}
 )
 
+// givesUp reports whether the decision ends events with a resolution. The other decisions requeue events.
+func (d decision) givesUp() bool { return d.kind != "" }
+
 func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
 
 // apply applies a decision to events, and returns how many it has changed. Only decisions that give events up record
 // their author.
 func (a *app) apply(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) (int64, error) {
-	if d.kind == "" {
+	if !d.givesUp() {
 		return ib.Requeue(ctx, keysOf(events)...)
 	}
 
@@ -124,7 +127,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, d.verb+" the matches instead of counting them")
 
-	if d.kind != "" {
+	if d.givesUp() {
 		a.addReasonFlag(c, eventsReasonHelp)
 	}
 

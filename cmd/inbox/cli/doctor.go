@@ -48,7 +48,7 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 				if failure == nil {
 					var health inbox.Health
 
-					health, failure = ib.Health(c.Context(), 0)
+					health, failure = ib.Health(c.Context(), defaultTolerance)
 					findings = append(findings, healthFindings(health)...)
 				}
 			}

@@ -60,7 +60,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 			case ed.file != "" && ed.revision == "":
 				return usage(
 					"--file needs the --revision that inbox show printed, so that it cannot overwrite a newer edit")
-			case ed.old == "" && ed.file == "" && !isTerminal(a.in):
+			case ed.isInteractive() && !isTerminal(a.in):
 				return usage("an editor needs a terminal: use --replace or --file")
 			}
 
@@ -78,6 +78,9 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 
 	return c
 }
+
+// isInteractive reports whether the payload opens in the user's editor, because neither --replace nor --file was given.
+func (ed editor) isInteractive() bool { return ed.old == "" && ed.file == "" }
 
 func (ed editor) run(ctx context.Context, name string) error {
 	ib, err := ed.open(ctx)
@@ -110,7 +113,7 @@ func (ed editor) run(ctx context.Context, name string) error {
 		}
 
 		return requeue(payload)
-	case ed.old == "":
+	case ed.isInteractive():
 		return ed.editInteractively(e.Message.Payload, requeue)
 	case !bytes.Contains(e.Message.Payload, []byte(ed.old)):
 		return answerNo("the payload does not contain the text of --replace; nothing was requeued")

@@ -11,6 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// defaultTolerance makes Inbox.Health use its own limits for how long a problem may last before it raises an alarm.
+const defaultTolerance time.Duration = 0
+
 // healthStatus is the JSON form of a consumer's health. Fields are never removed or renamed.
 type healthStatus struct {
 	Consumer string       `json:"consumer"`
@@ -130,7 +133,8 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 		}
 
 		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.
-		if c.Alarm && c.State != inbox.HealthBehind && c.State != inbox.HealthPaused {
+		isBacklog := c.State == inbox.HealthBehind || c.State == inbox.HealthPaused
+		if c.Alarm && !isBacklog {
 			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})
 		}
 	}

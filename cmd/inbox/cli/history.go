@@ -47,7 +47,8 @@ func writeHistory(b *strings.Builder, history []inbox.HistoryRecord) {
 			fmt.Fprintf(b, "    %s\n", bridge.Escape(r.Error))
 		}
 
-		if i+1 < len(history) && history[i+1].Error == r.Error && history[i+1].Stack != "" {
+		nextIsSamePanic := i+1 < len(history) && history[i+1].Error == r.Error && history[i+1].Stack != ""
+		if nextIsSamePanic {
 			continue
 		}
 

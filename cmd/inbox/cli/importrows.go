@@ -85,6 +85,8 @@ var (
 func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
 	var others []string
 
+	operatorHasDecided := f.column != "" || len(f.where) > 0
+
 	for i, name := range header {
 		label := cmp.Or(name, strconv.Itoa(i+1))
 		ignored := slices.ContainsFunc(f.ignore, func(other string) bool { return sameName(other, label) })
@@ -92,7 +94,7 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 		switch {
 		// A column needs no decision if a flag covers it, if it holds the ids, or if it is unnamed and empty.
 		case ignored || slices.Contains(decided, i) || (name == "" && cells[i] == ""):
-		case f.column == "" && len(f.where) == 0 && !isPlainTime(name, cells[i]):
+		case !operatorHasDecided && !isPlainTime(name, cells[i]):
 			others = append(others, label)
 		case !slices.Contains(f.unnamed, label):
 			f.unnamed = append(f.unnamed, label)

@@ -37,12 +37,13 @@ long still raise an alarm.`,
 				return err
 			}
 
-			health, err := ib.Health(c.Context(), 0)
+			health, err := ib.Health(c.Context(), defaultTolerance)
 			if err != nil {
 				return err
 			}
 
-			if healthOf(health, consumer).Consumer == "" {
+			isListed := healthOf(health, consumer).Consumer != ""
+			if !isListed {
 				known := convertAll(health.Consumers, func(c inbox.ConsumerHealth) string { return c.Consumer })
 
 				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))

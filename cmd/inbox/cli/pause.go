@@ -112,7 +112,7 @@ func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer strin
 }
 
 func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consumer string) error {
-	health, err := ib.Health(ctx, 0)
+	health, err := ib.Health(ctx, defaultTolerance)
 	if err != nil || healthOf(health, consumer).IgnoresPause { // a refusal or another warning follows
 		return err
 	}
@@ -135,7 +135,7 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 // warnIfPauseIsIgnored warns if some processes run the consumer under the middleware alone and so keep running, as may
 // happen during a rollout.
 func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consumer string) {
-	health, err := ib.Health(ctx, 0)
+	health, err := ib.Health(ctx, defaultTolerance)
 	if err == nil && healthOf(health, consumer).IgnoresPause {
 		fmt.Fprintf(a.err, "warning: %q keeps running: %s\n", consumer, pauseIsIgnored)
 	}

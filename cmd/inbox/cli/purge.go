@@ -112,16 +112,18 @@ func partitionObject(p inbox.Partition) any {
 }
 
 func partitionRow(p inbox.Partition) []string {
+	isDefaultPartition := p.To.IsZero()
+
 	until := ""
 	state := "processed " + ago(p.NewestProcessed)
-	if !p.To.IsZero() {
+	if !isDefaultPartition {
 		until = p.To.UTC().Format("01-02 15:04")
 	}
 
 	switch {
 	case p.Unprocessed:
 		state = "unprocessed"
-	case p.To.IsZero():
+	case isDefaultPartition:
 		state = "" // nobody knows when an event in the default partition was last processed
 	case p.NewestProcessed.IsZero():
 		state = "empty"

@@ -40,7 +40,12 @@ letter is requeued.
 			}
 
 			if len(names) == 0 {
-				return a.decideMatching(c.Context(), ib, retried, &f, 0, true)
+				const (
+					noLimit   = 0
+					confirmed = true // inbox retry has no --yes
+				)
+
+				return a.decideMatching(c.Context(), ib, retried, &f, noLimit, confirmed)
 			}
 
 			f.states = []inbox.State{inbox.StateUnprocessed, inbox.StateDead}

@@ -181,9 +181,8 @@ func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 	return keys
 }
 
-// isTimed reports whether an event's id contains its time. The keys of all other ids have their highest bit set, see
-// [inbox.KeyOf].
-func isTimed(id string) bool { return inbox.KeyOf(inbox.Event{ID: id})[0] < 0x80 }
+// isTimed reports whether an event's id contains its time, as a UUIDv7 or a ULID does.
+func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
 
 func parseKey(text string) (inbox.Key, bool) {
 	id, err := uuid.Parse(text)
