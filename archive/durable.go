@@ -12,8 +12,8 @@ import (
 	"gocloud.dev/blob"
 )
 
-// localFile is the file behind an object if the bucket is a folder. Write syncs the file, which the driver does not do,
-// because the rows are then durably deleted from the database.
+// localFile is the file behind an object if the bucket is a folder. The driver does not sync this file. Write must do
+// so, because the inbox deletes the rows from the database once Write has returned.
 type localFile struct{ file *os.File }
 
 // capture is called by the driver, and gets the file if the bucket is a folder.

@@ -18,7 +18,7 @@ import (
 // in memory several times.
 type lineWriter struct{ *bufio.Writer }
 
-// Errors of the methods below are ignored, since bufio.Writer returns them again in Flush.
+// raw writes s as it is. Like the other methods, it ignores write errors, since bufio.Writer repeats them in Flush.
 func (w lineWriter) raw(s string) { _, _ = w.WriteString(s) }
 
 func (w lineWriter) header() {
@@ -127,7 +127,7 @@ func (w lineWriter) text(name, s string) {
 	w.value([]byte(s))
 }
 
-// time writes a time in RFC 3339, if that can express its year.
+// time writes a time in RFC 3339, or as seconds since 1970 if RFC 3339 cannot express its year. It omits the zero time.
 func (w lineWriter) time(name string, t time.Time) {
 	if t.IsZero() {
 		return

@@ -14,7 +14,7 @@ const (
 	formatName    = "inbox-archive"
 	formatVersion = 1
 
-	lineBuffer = 64 << 10 // enough to write any row, and to skip rows that nobody asked for
+	lineBuffer = 64 << 10 // does not limit a row: longer lines are written, read and skipped in pieces
 )
 
 // lineReader reads the rows of an object. It needs as much memory as the longest row that is wanted.
@@ -50,6 +50,7 @@ func (l *lineReader) next(wanted func(inbox.Key) bool) (inbox.Entry, error) {
 			return inbox.Entry{}, err
 		}
 
+		// The first line must be a header. Concatenated objects have further headers.
 		isHeader := l.number == 1 || decoded.Format != ""
 		if isHeader {
 			if err := decoded.checkHeader(); err != nil {

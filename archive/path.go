@@ -23,8 +23,9 @@ var (
 	latest   = time.Date(9999, time.December, 31, 23, 59, 59, int(999*time.Millisecond), time.UTC)
 )
 
-// timeOf returns the time under which a row is stored. It must not change while a row is archived again. If the key
-// contains the time, a search by event needs no other information to find the row.
+// timeOf returns the time under which a row is stored. A row that is archived again must get the same time, because a
+// search recognises the repetition only within the same hour, see [seen]. The time in the key is preferred, because a
+// search by event then needs no other information to find the row.
 func timeOf(e *inbox.Entry) time.Time {
 	return clampTime(cmp.Or(e.Key.Time(), e.ReceivedAt, e.ProcessedAt, e.DeadAt))
 }
@@ -84,8 +85,8 @@ func spanOfName(name string) (span, bool) {
 
 // folder is a folder of the archive: the root, a year, a month or a day.
 type folder struct {
-	key         string // ends in a slash
-	depth       int
+	key         string // ends in a slash, or is "" for the root of the bucket
+	depth       int    // 0 for the root, 1 for a year, 2 for a month, and dayDepth for a day
 	from, until time.Time
 }
 

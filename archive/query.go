@@ -32,13 +32,13 @@ type Query struct {
 type matcher struct {
 	Query
 
-	// times are the only times that rows can have, if the keys or the id contain them.
+	// If timesKnown is true, a matching row has one of these sorted times, which come from the queried keys or id.
 	times      []time.Time
 	timesKnown bool
 
 	keys map[inbox.Key]bool
-	// untimedHashes has the hashes of the queried keys that contain no time. The legacy format may have archived the
-	// same events under keys that do contain a time.
+	// untimedHashes has the hashes of the queried keys that contain no time. Early versions of the library may have
+	// archived the same events under keys that do contain a time, see hasLegacyKey. Only the hash is the same in both.
 	untimedHashes map[[10]byte]bool
 
 	// isEvent says that consumer, source and id are all set, so the query names one event. The event's key equals
@@ -79,7 +79,8 @@ func (q Query) matcher() (*matcher, error) {
 		m.timed = inbox.KeyOf(ev)
 	}
 
-	// The key of an event without Time only contains a time if the id does.
+	// If the id is a UUIDv7 or a ULID, every matching row has the time in that id. KeyOf extracts this time: the key of
+	// an event without Time can get a time only from the id.
 	if t := inbox.KeyOf(inbox.Event{ID: q.ID}).Time(); !t.IsZero() {
 		m.times = []time.Time{t}
 		m.timesKnown = true
@@ -111,7 +112,11 @@ func (m *matcher) mayBeIn(from, to time.Time) bool {
 // isMissingFromKeys reports whether the query has Keys, and key is not among them.
 func (m *matcher) isMissingFromKeys(key inbox.Key) bool { return m.keys != nil && !m.keys[key] }
 
-// matchesKey reports whether a row with this key can match.
+// matchesKey reports whether a row with this key can match. It runs before the row is decoded, and matchesRow decides
+// afterwards.
+//
+// The two methods share the rule for Query.Keys: a key that is missing from Keys still matches if it is the legacy key
+// of a queried event. matchesKey checks that the key has that event's hash, and matchesRow that it is a legacy key.
 func (m *matcher) matchesKey(key inbox.Key) bool {
 	if m.isMissingFromKeys(key) && !m.untimedHashes[hashIn(key)] {
 		return false
@@ -131,6 +136,7 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 
 // matchesRow reports whether a row matches, given that matchesKey has accepted its key.
 func (m *matcher) matchesRow(e *inbox.Entry) bool {
+	// matchesKey has accepted a key that is missing from Keys for its hash alone. That suffices only for a legacy key.
 	if m.isMissingFromKeys(e.Key) && !hasLegacyKey(e) {
 		return false
 	}
@@ -156,13 +162,16 @@ func hashIn(key inbox.Key) [10]byte {
 		return [10]byte(key[:10])
 	}
 
-	key[6] |= 0x80 // an untimed key always has the top bit of its hash set
+	// In a timed key, the hash follows 6 bytes of time. KeyOf sets the top bit of the hash in an untimed key, so set
+	// that bit here too. Both keys of an event then yield the same result.
+	key[6] |= 0x80
 
 	return [10]byte(key[6:])
 }
 
-// hasLegacyKey reports whether a row's key may contain a time that no longer counts: an implausible time, or the start
-// of a 26-digit number.
+// hasLegacyKey reports whether a row's key may contain a time that [inbox.KeyOf] no longer puts into keys. Early
+// versions of the library accepted implausible times (before November 2004 or after May 2109). They also mistook an id
+// of 26 digits for a ULID, and read a time from its first digits.
 func hasLegacyKey(e *inbox.Entry) bool {
 	at := e.Key.Time()
 	if at.IsZero() {

@@ -59,8 +59,8 @@ type object struct {
 	span
 }
 
-// searchFolder searches the objects of a folder, and then its folders in order of time, so that older rows can be
-// forgotten.
+// searchFolder searches the objects of a folder, and then its subfolders in order of time. In this order, a row from
+// before the current folder cannot appear again, so s.seen can forget that row.
 func (s *search) searchFolder(ctx context.Context, f folder) bool {
 	s.seen.forget(f.from)
 
@@ -73,6 +73,7 @@ func (s *search) searchFolder(ctx context.Context, f folder) bool {
 	}
 
 	for _, o := range objects {
+		// A day has no subfolders that could still hold earlier rows, so s.seen can also forget object by object.
 		if f.depth == dayDepth {
 			s.seen.forget(o.from)
 		}

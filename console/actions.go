@@ -101,7 +101,8 @@ func (c *console) attribution(r *http.Request) (inbox.Attribution, error) {
 	return a, nil
 }
 
-// requeueOrDiscard returns an action on the event, the group of dead letters, or the matches that the form names.
+// requeueOrDiscard returns an action that applies a decision to what the form names: the matches of a search ("keys"),
+// one event ("key"), or a [group] of dead letters. done is the query parameter that reports the result.
 func requeueOrDiscard(done string, do decision) action {
 	return func(c *console, r *http.Request) (string, error) {
 		if r.PostFormValue("keys") != "" {
@@ -133,7 +134,8 @@ func requeueOrDiscard(done string, do decision) action {
 
 var errNoKey = problem{http.StatusBadRequest, "Nothing was changed", "The request has no valid key."}
 
-// cancelOrErase returns an action on the event or the matches that the form names.
+// cancelOrErase returns an action that applies a decision to what the form names: the matches of a search ("keys"), or
+// one event ("key"). done is the query parameter that reports the result.
 func cancelOrErase(done string, do decision) action {
 	return func(c *console, r *http.Request) (string, error) {
 		if r.PostFormValue("keys") != "" {
@@ -203,7 +205,8 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 			return nil, err
 		}
 
-		if e.DeadAt.Before(since) || len(keys) == count { // many dead letters may have the same DeadAt
+		// Many dead letters may have the same DeadAt, so since alone does not tell where the page has stopped counting.
+		if e.DeadAt.Before(since) || len(keys) == count {
 			break
 		}
 
@@ -215,11 +218,11 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 	return keys, nil
 }
 
-// newestDeadLetters iterates over dead letters, the newest first. Unless from is zero, it skips later dead letters.
+// newestDeadLetters iterates over dead letters, the newest first. If from is set, it skips those with a later DeadAt.
 func (c *console) newestDeadLetters(ctx context.Context, from time.Time) iter.Seq2[inbox.Entry, error] {
 	f := inbox.Filter{State: inbox.StateDead, Newest: true, Brief: true}
 	if !from.IsZero() {
-		f.OlderThan = max(time.Since(from), 0) // the database's clock may be ahead
+		f.OlderThan = max(time.Since(from), 0) // from is on the database's clock, which may be ahead of the local clock
 	}
 
 	return func(yield func(inbox.Entry, error) bool) {

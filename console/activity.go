@@ -33,8 +33,9 @@ func (o outcomes) IsZero() bool { return o == outcomes{} }
 type activity struct {
 	outcomes
 
-	// Recorded counts the ledger's events, handled or not. It is set only if heartbeats have counted no outcomes,
-	// because only the ledger knows of processes that write no heartbeats.
+	// Recorded counts the events in the ledger (the table of records), handled or not. It is set only if heartbeats
+	// have counted no outcomes. The consumer's processes may then write no heartbeats, so that only the ledger shows
+	// their work.
 	Recorded  int64
 	Estimated bool // Recorded and Rate are extrapolated
 

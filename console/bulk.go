@@ -84,8 +84,8 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 	return "search?" + query.Encode(), err
 }
 
-// keysOfSelection returns the keys in a form. Unless until is zero, it leaves out the events that are no longer dead,
-// or have failed again.
+// keysOfSelection returns the keys in a form. For a selection of dead letters, until is the latest DeadAt that the page
+// has shown, and the events that are no longer dead or have failed again are left out. Otherwise until is zero.
 func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
 		key, ok := parseKey(text)

@@ -93,6 +93,7 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 		if consumer == "" || e.Event.Consumer == consumer {
 			id := groupOf(e)
 			if groups[id] == nil {
+				// Rejected starts as true, and add clears it at the first dead letter that was not rejected.
 				groups[id] = &deadGroup{group: id, Last: e.DeadAt, Until: e.DeadAt.UnixMicro(), Rejected: true}
 				p.Groups = append(p.Groups, groups[id])
 			}

@@ -51,6 +51,8 @@ func grant(p permission, fn func(r *http.Request) bool) Option {
 	})
 }
 
+// allows reports whether a request has a permission. If the permission's option is missing, reading payloads is allowed
+// and everything else is forbidden. Editing also needs the permission to read payloads.
 func (c *console) allows(r *http.Request, p permission) bool {
 	authorize, configured := c.authorizers[p]
 	if !configured {

@@ -41,7 +41,8 @@ func (p searchPage) NextURL() string {
 	return "search?cursor=" + url.QueryEscape(p.Next) + "&" + p.query("")
 }
 
-// search scans only the newest rows at first. A continued search goes on until it finds a match or scanTimeout passes.
+// search reads a page of matches. The first page scans only the newest rows, with one call of SearchMessages. A page
+// with a cursor keeps scanning until it finds a match, the rows end, or scanTimeout passes.
 func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	q := inbox.MessageQuery{

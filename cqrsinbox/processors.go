@@ -35,6 +35,9 @@ func NewEventProcessor(
 		return nil, err
 	}
 
+	// Each constructor in this file builds two layers of processors, with the inbox between them, see [routes]. The
+	// caller gets the front processor, which only forwards messages. A back processor decodes them and calls the
+	// handler. It registers its handler function on a scratch router, which never runs.
 	front := config
 	front.Marshaler = frontMarshaler{config.Marshaler, routes}
 	front.OnHandle = func(p cqrs.EventProcessorOnHandleParams) error {
@@ -122,7 +125,7 @@ func NewEventGroupProcessor(
 			return ordered, err
 		}
 
-		return sub, nil // the group is excluded
+		return sub, nil // inbox.WithoutHandlers names the group, so it keeps its own subscriber, without the Sequence
 	}
 
 	return cqrs.NewEventGroupProcessorWithConfig(router, front)
@@ -164,7 +167,8 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 		routes.outside = append(routes.outside, replies.send)
 	}
 
-	// Watermill would hide the handler's error from the transaction, and would also ack after a failed commit.
+	// With this setting, the back processor would hide the handler's error from the transaction, and the front
+	// processor would ack after a failed commit. So both run without it, and two middlewares take its place.
 	if config.AckCommandHandlingErrors {
 		routes.inside = append(routes.inside, rejectFailures)
 		routes.outside = append(routes.outside, nackRejected)
@@ -195,7 +199,8 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 			return sub, err
 		}
 
-		// An excluded handler acks its failures and sends its replies as it does without the inbox.
+		// inbox.WithoutHandlers names the handler, so it must ack its failures and send its replies as it does without
+		// the inbox. Register it again with the caller's unchanged configuration, and replace its route.
 		scratch, err = registerCommandHandler(config, sub, p.Handler)
 		if err != nil {
 			return nil, err

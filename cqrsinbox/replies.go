@@ -31,6 +31,7 @@ type Replies struct {
 // topicKey is the metadata in which a stored reply keeps its topic.
 const topicKey = "reply_topic"
 
+// collectedKey is the context key of the *[]*message.Message in which Publish collects the replies of a command.
 type collectedKey struct{ replies *Replies }
 
 // Publish holds replies back until the commit. It fails outside a handler of [NewRequestProcessor].
@@ -42,7 +43,7 @@ func (r *Replies) Publish(topic string, replies ...*message.Message) error {
 				"add its handler to a NewRequestProcessor with these Replies")
 		}
 
-		if collected == nil { // see sendAtOnce
+		if collected == nil { // sendAtOnce has marked the handler as having no transaction
 			if err := r.Publisher.Publish(topic, reply); err != nil {
 				return err
 			}
@@ -81,11 +82,13 @@ func (r *Replies) collect(h message.HandlerFunc) message.HandlerFunc {
 		var (
 			ctx     = msg.Context()
 			replies []*message.Message
-			final   bool
+			final   bool // the handler's error is the command's result, see Replies.IsFinal
 		)
 
 		msg.SetContext(context.WithValue(ctx, collectedKey{r}, &replies))
 
+		// InTx sets a savepoint. After a final error, only the handler's writes are undone, and the command's record
+		// and its replies are still committed.
 		err := inbox.InTx(ctx, func(*sql.Tx) error {
 			_, err := h(msg)
 			if err == nil && slices.ContainsFunc(replies, reportsError) {

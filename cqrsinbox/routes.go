@@ -35,9 +35,9 @@ type routes struct {
 
 // route is one handler of the router.
 type route struct {
-	types   []string // names of the commands or events that it takes
-	known   message.HandlerFunc
-	unknown message.HandlerFunc
+	types   []string            // names of the commands or events that it takes
+	known   message.HandlerFunc // handles the messages of these types
+	unknown message.HandlerFunc // handles all other messages, without a transaction
 }
 
 func newRoutes(
@@ -103,7 +103,8 @@ func applyMiddlewares(middlewares []message.HandlerMiddleware, h message.Handler
 	return h
 }
 
-// skipIfIgnored lets the back processor decide whether a message of an unknown type is an error.
+// skipIfIgnored lets the back processor decide whether a message of an unknown type is an error. If the processor
+// ignores the message, the inbox is told to skip it.
 func skipIfIgnored(back message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		if _, err := back(msg); err != nil {
@@ -116,7 +117,8 @@ func skipIfIgnored(back message.HandlerFunc) message.HandlerFunc {
 
 // forward is the OnHandle of the front processor.
 func (r *routes) forward(name string, msg *message.Message) error {
-	// A group calls OnHandle for each of its handlers, but the first call runs them all.
+	// The front processor of a group calls OnHandle for each matching handler. The back processor runs all handlers in
+	// the first of these calls, so the later calls must do nothing.
 	if forwarded, ok := msg.Context().Value(forwardedKey{}).(*atomic.Bool); ok && forwarded.Swap(true) {
 		return nil
 	}
@@ -135,6 +137,7 @@ func (r *routes) forward(name string, msg *message.Message) error {
 	return err
 }
 
+// forwardedKey is the context key of an *atomic.Bool that says whether forward has run in the current attempt.
 type forwardedKey struct{}
 
 // frontMarshaler makes the front processor pass every message to OnHandle.
@@ -143,7 +146,8 @@ type frontMarshaler struct {
 	routes *routes
 }
 
-// NameFromMessage is the processor's first call in each attempt. It returns a type that the handler takes.
+// NameFromMessage returns a type that the handler takes, whatever the message's real type is, so that the front
+// processor calls OnHandle. This is the processor's first call in each attempt, so it also resets [forwardedKey].
 func (m frontMarshaler) NameFromMessage(msg *message.Message) string {
 	msg.SetContext(context.WithValue(msg.Context(), forwardedKey{}, new(atomic.Bool)))
 

@@ -13,7 +13,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// consumer is a router with one handler behind the inbox.
+// consumer is a router with one handler behind the inbox. The handler gets its messages from source, and the messages
+// that it returns go to sink.
 type consumer struct {
 	env    *Env
 	router *message.Router
@@ -30,7 +31,7 @@ func startConsumer(t testing.TB, env *Env, h message.HandlerFunc) *consumer {
 		t.Fatalf("inboxtest: %v", err)
 	}
 
-	env.deletePublished() // the test may have used the inbox directly
+	env.deletePublished() // the test may have published through the inbox outside of a delivery
 
 	c := &consumer{env, router, &source{messages: make(chan *message.Message)}, &sink{}, make(chan error, 1)}
 

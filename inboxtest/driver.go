@@ -49,8 +49,8 @@ type innerConn interface {
 	driver.QueryerContext
 }
 
-// conn is a connection that fails on demand. The inner connection is used by nobody else until it is returned to its
-// pool.
+// conn is a connection that fails on demand, see [faults]. It keeps using the driver's connection after sql.Conn.Raw
+// has returned. That is safe, because nobody else gets the connection until Close returns it to its pool.
 type conn struct {
 	connector
 
@@ -187,7 +187,8 @@ func (t tx) Rollback() error {
 	return t.inner.Rollback()
 }
 
-// inside connects to the transaction that is open on a connection.
+// inside is a connector whose only connection is the handler's. A sql.DB on it reads inside the handler's open
+// transaction, see [faults.inspect].
 type inside struct{ *conn }
 
 func (i inside) Connect(context.Context) (driver.Conn, error) { return i, nil }

@@ -36,7 +36,8 @@ func New(t testing.TB, opts ...inbox.Option) *Env {
 	dsn := "file:" + (&url.URL{Path: filepath.Join(t.TempDir(), "inbox.db")}).EscapedPath() +
 		"?_pragma=journal_mode(wal)&_pragma=synchronous(off)"
 
-	// A handler that writes with DB instead of the transaction waits for itself. Let it fail soon.
+	// A handler that writes through Env.DB instead of the transaction waits for its own transaction's lock. A short
+	// timeout lets that write fail soon. The inbox gets a second pool, which waits longer.
 	db := open(t, dsn+"&_pragma=busy_timeout(50)")
 	patient := open(t, dsn+"&_pragma=busy_timeout(10000)")
 

@@ -19,7 +19,7 @@ func (r *requirement) checkEffect(when string, d delivery) {
 	r.checkFirstRun()
 
 	run := r.env.faults.latestRun()
-	// A rollback after a failed savepoint statement is the inbox's own, not the handler's.
+	// The inbox itself rolls back if an injected fault hits a savepoint statement. That is not the handler's mistake.
 	savepointFailed := strings.Contains(run.failed, "SAVEPOINT ")
 	if run.endedTx && !savepointFailed {
 		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. Leave that to the inbox, "+
@@ -90,6 +90,7 @@ func (r *requirement) checkHandler(d delivery) {
 			"give RequireOnce a message with a new id.")
 	case r.runs == 0:
 		r.t.Fatalf("inboxtest: the message did not reach the handler: %v", d.err)
+	// The handler has succeeded, or an injected fault explains its error.
 	case r.err == nil || r.endContext || errors.Is(r.err, errInjected) || r.env.faults.latestRun().failed != "":
 		return
 	case errors.Is(r.err, errPanicked):
@@ -164,7 +165,7 @@ func (r *requirement) checkOutputs(outputs []*message.Message) {
 	}
 
 	want := uuidsOf(r.outputs)
-	if len(r.published) == 0 {
+	if len(r.published) == 0 { // the first checked delivery returned nothing, as with an outbox, so all must do so
 		want = r.published
 	}
 

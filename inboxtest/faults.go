@@ -96,6 +96,7 @@ func (f *faults) arm(p plan) {
 // database.
 const startOfHandler = "inboxtest: the handler starts"
 
+// enter records that a handler starts to run in the transaction on c.
 func (f *faults) enter(c *conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -105,7 +106,7 @@ func (f *faults) enter(c *conn) {
 	c.ranHandler = true
 }
 
-// leave is called when the handler has finished its work, or has returned.
+// leave records that the handler's run has ended, so that later statements do not count as the handler's.
 func (f *faults) leave() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,8 +121,9 @@ func (f *faults) latestRun() handlerRun {
 	return f.run
 }
 
-// onExecution is called when a statement is executed rather than prepared. It calls onStatement, and also refuses a
-// write that cannot join the handler's transaction, which could otherwise wait for the handler's locks.
+// onExecution is called when a statement is executed rather than prepared. It calls onStatement. If the plan has
+// needsContext, it also refuses a write that lacks the message's context while the handler runs. Such a write cannot
+// join the handler's transaction, and could wait for the handler's locks.
 func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	if err := f.onStatement(c, query); err != nil {
 		return err

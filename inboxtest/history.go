@@ -38,7 +38,9 @@ func (h *history) endDelivery(returned []*message.Message, err error) []*message
 
 	for _, msg := range recent {
 		if i := slices.Index(earlier, msg.UUID); i >= 0 {
-			earlier = slices.Delete(earlier, i, i+1) // a handler may publish one message to several topics
+			// msg repeats an earlier message. Match each earlier message only once, because a handler may publish the
+			// same UUID to several topics.
+			earlier = slices.Delete(earlier, i, i+1)
 		} else {
 			h.kept = append(h.kept, msg)
 		}

@@ -19,7 +19,7 @@ func (e *Env) observePublishers() (err error) {
 		switch tr, ok := msg.Context().Value(trailKey{}).(*trail); {
 		case !ok:
 			e.faults.notePublishWithoutContext()
-		case kept:
+		case kept: // the inbox has kept the message until the commit, instead of publishing it at once
 			tr.history.add(msg)
 		}
 	})

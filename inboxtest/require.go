@@ -63,7 +63,7 @@ type requirement struct {
 	effect   func(db *sql.DB) int
 	handler  message.HandlerFunc
 	consumer *consumer
-	before   int
+	before   int // the effect before the first delivery
 
 	afterWork func() error // makes something go wrong after the handler has succeeded
 
@@ -140,7 +140,9 @@ func (r *requirement) failStatements() {
 		}
 	}
 
-	if effect == 1 { // otherwise something else is wrong, which the next commit shows
+	// Any other effect means that the handler goes wrong even without a fault. Do not blame the cancelled context for
+	// that: checkEffect explains the mistake after the first successful commit.
+	if effect == 1 {
 		r.endContext = true
 		r.deliverFailing(noStatement)
 		r.endContext = false
@@ -156,7 +158,7 @@ const noStatement = 0
 func (r *requirement) deliverFailing(statement int) (effect int, failed string) {
 	r.t.Helper()
 
-	effect = 1
+	effect = 1 // stays 1 if the handler fails, because inspect runs only before a commit
 
 	r.env.faults.arm(plan{statement: statement, commits: []error{errInjected}, inspect: func(db *sql.DB) {
 		effect = r.effect(db) - r.before
@@ -229,8 +231,9 @@ func (r *requirement) deliverAtOnce() {
 	}
 }
 
-// deliverAgain delivers duplicates one by one. The first delivery publishes the returned messages. Later deliveries
-// return only replies.
+// deliverAgain delivers duplicates one by one. The first delivery publishes the returned messages, which deliverAtOnce
+// has made fail. The inbox then deletes these messages, so later deliveries return nothing, except for the replies to a
+// request, which stay saved.
 func (r *requirement) deliverAgain() {
 	r.t.Helper()
 

@@ -14,7 +14,7 @@ import (
 // gauges collects metrics from the database on each scrape.
 type gauges struct {
 	timeout time.Duration
-	label   func(consumer string) string
+	label   func(consumer string) string // New sets it to [consumerLabels.of]
 	states  *states
 
 	up, events, atLeast, oldest, blocked, paused *prometheus.Desc
@@ -171,7 +171,8 @@ func (g *gauges) queryHealth(ib *inbox.Inbox) (inbox.Health, error) {
 		const defaultTolerance = 0
 
 		health, err := ib.Health(ctx, defaultTolerance)
-		// Health also reads failing events, which the role may not be allowed to see.
+		// Health also reads failing events, which the database role may not be allowed to see. Fall back to Stats,
+		// which has everything except the consumers' states.
 		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)
 		}

@@ -102,8 +102,8 @@ func (m *Metrics) Hooks() inbox.Hooks {
 	}
 }
 
-// observeStep observes a step. For a batch it uses the consumer of the first event, since a batch nearly always has
-// only one consumer.
+// observeStep records the duration of a step of processing, such as the claim or the commit. For a batch it uses the
+// consumer of the first event, since a batch nearly always has only one consumer.
 func (m *Metrics) observeStep(s inbox.Step) {
 	if len(s.Events) == 0 {
 		return

@@ -15,7 +15,9 @@ type states struct {
 
 	// labels has its own limit, because Health also lists other services' consumers, which must not use up the labels
 	// of this process's events.
-	labels        consumerLabels
+	labels consumerLabels
+
+	// startCounters exports a consumer's counters as 0 before its first event. New sets it to [counters.startAtZero].
 	startCounters func(label string)
 }
 
@@ -36,13 +38,14 @@ func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
 
 	series := make(map[[2]string]bool) // consumers may share a label
 	own := ownConsumers(h)
-	allMarked := true
+	allMarked := true // Inbox.MarkConsumer has marked all of this process's consumers as scaling to zero or as retired
 
 	for _, c := range h.Consumers {
 		label := s.labels.of(c.Consumer)
 		series[[2]string{label, string(c.State)}] = true
 
-		// A process that has not reported its consumers may run any consumer.
+		// Only this process's consumers count for the marks and get counters. If the process has not reported its
+		// consumers, it may run any consumer, so all of them count.
 		if own[c.Consumer] || len(own) == 0 {
 			allMarked = allMarked && c.Mark != inbox.MarkNone
 			s.startCounters(label)

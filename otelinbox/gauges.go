@@ -14,8 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// queryTimeout is how long a collection waits for the database. If a collection fails or exceeds the timeout of its
-// reader, the metrics of the whole process are lost.
+// queryTimeout is how long a collection waits for the database. It is short, and the callback returns no error, because
+// the metrics of the whole process are lost if a collection fails or exceeds the timeout of OpenTelemetry's reader.
 const queryTimeout = 2 * time.Second
 
 // gauges are read from the database when metrics are collected.
@@ -162,7 +162,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 }
 
 // startCounters adds 0 for this process's consumers, because a backend sees no increase when a counter first appears as
-// 1. A process that has not reported its consumers may run any consumer.
+// 1. If the process has not reported its consumers, it may run any consumer, so all consumers get a 0.
 func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
 	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
 
@@ -197,7 +197,8 @@ func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox
 		defer cancel()
 
 		health, err := ib.Health(ctx, 0) // 0 selects the default tolerances for alarms
-		// Health also reads failing events, which the role may not be allowed to see.
+		// Health also reads failing events, which the database role may not be allowed to see. Fall back to Stats,
+		// which has everything except the consumers' states.
 		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)
 		}

@@ -27,8 +27,9 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 			semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))
 		err = panicked{} // overwritten if the handler returns
 
+		// Inbox.Publisher keeps the handler's messages until the commit. Add the trace to them before they are stored.
 		msg.SetContext(bridge.WithKeptDecorator(ctx, func(kept *message.Message) { t.inject(kept.Context(), kept) }))
-		bridge.SetHandlerContext(original, ctx)
+		bridge.SetHandlerContext(original, ctx) // for a stored message, the hooks of later steps then see this span
 
 		defer func() {
 			msg.SetContext(original)
@@ -78,7 +79,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 
 			select {
 			case out <- msg:
-			case <-msg.Context().Done(): // the subscriber gives the message up, and may wait for its outcome
+			case <-msg.Context().Done(): // the wrapped subscriber gives the message up, but may still wait for a nack
 				msg.Nack()
 			}
 		}

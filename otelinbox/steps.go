@@ -13,7 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// traceStep records a step as a span: below the span of its event or, for several events, as a new trace with links.
+// traceStep records a step of processing, such as the claim or the commit, as a span below the span of its event. A
+// step that several events share becomes a new trace, with links to the spans of these events.
 func (t *Telemetry) traceStep(s inbox.Step) {
 	opts := []trace.SpanStartOption{
 		trace.WithTimestamp(s.Start),

@@ -73,7 +73,8 @@ func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	return t, nil
 }
 
-// beginReal begins a transaction that joins no handler.
+// beginReal begins a transaction that joins no handler. If a handler's goroutine begins it, the router has a bypass,
+// which keeps the goroutine from waiting for a connection that handlers hold, see [bridge.Bypass].
 func (p *Pool) beginReal(ctx context.Context, t *poolTx, opts pgx.TxOptions) (err error) {
 	bypass := t.router.Bypass()
 	if bypass == nil {
@@ -107,6 +108,7 @@ type poolTx struct {
 	real      pgx.Tx        // closedTx if there is a savepoint
 }
 
+// begin sets a savepoint under a handler. Otherwise it calls beginReal, which must set t.real.
 func (s statements) begin(
 	ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error,
 ) (t *poolTx, err error) {

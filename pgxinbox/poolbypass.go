@@ -23,6 +23,8 @@ type loan struct {
 // watch calls send, and cancels its statement if that waits for the handler's locks.
 func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
 
+// acquire takes a connection from the pool for a handler's goroutine. It fails instead of waiting if handlers keep
+// holding the whole pool.
 func acquire(
 	ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass,
 ) (conn *pgxpool.Conn, release func(), err error) {
@@ -57,7 +59,8 @@ func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
 	}
 }
 
-// watched is the querier for a handler's goroutine. Its statements fail instead of waiting for that handler.
+// watched runs the statements that a handler's goroutine sends outside the handler's transaction. Such a statement
+// could wait for ever for the handler's own locks or connection, so the bypass makes it fail instead.
 type watched struct {
 	bypass  *bridge.Bypass
 	outside querier // a *pgxpool.Pool, or a pgx.Tx, which already has a connection
@@ -177,7 +180,7 @@ type borrowedResults struct {
 }
 
 func (r *borrowedResults) watch(read func() error) error {
-	err := r.loan.watch(read) // read also after an error, because read may close the results
+	err := r.loan.watch(read) // call read even if r.err is set, because read may be the call that closes the results
 
 	return cmp.Or(r.err, err)
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// poolRows are the rows of a [Pool] under a handler.
+// poolRows are the rows of a [Pool] under a handler. They stream from source, which occupies the transaction's
+// connection. When another statement needs the connection, the scope calls Buffer to read the rest into memory.
 type poolRows struct {
 	scope  *bridge.Scope
 	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
@@ -80,7 +81,8 @@ func (r *poolRows) closeSource() error {
 	return source.Err()
 }
 
-// onSource calls fn, unless the source has ended. database/sql cannot roll back meanwhile.
+// onSource calls fn, unless the source has ended. fn runs within Scope.Raw, which keeps database/sql from rolling back
+// on the connection while fn reads from it.
 func (r *poolRows) onSource(fn func() error) error {
 	if r.source == nil {
 		return nil
@@ -102,6 +104,7 @@ func (r *poolRows) ReadAhead(limit int) (done bool, err error) {
 // Discard implements [bridge.Result].
 func (r *poolRows) Discard() error { return r.onSource(r.closeSource) }
 
+// read calls fn with exclusive use of the rows, and tells the cursor whether they have freed the connection.
 func (r *poolRows) read(fn func() error) error {
 	if r.cursor == nil {
 		return fn()
@@ -289,7 +292,7 @@ func (b *bufferedResults) QueryRow() pgx.Row {
 	return firstRow{result}
 }
 
-// Close calls the callbacks of the unread results, up to the statement that failed.
+// Close calls the callbacks of the unread results. If a statement has failed, its callback is the last that is called.
 func (b *bufferedResults) Close() error {
 	for i := b.next; i < len(b.queued) && i <= len(b.received); i++ {
 		b.next = i

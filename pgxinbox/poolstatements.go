@@ -15,7 +15,8 @@ type statements struct {
 	outside querier // for statements that join no handler
 }
 
-// route returns the transaction that a statement joins, or else where the statement runs.
+// route returns the scope of the handler's transaction if the statement joins that transaction. Otherwise the scope is
+// nil, and the statement runs on the returned querier.
 func (s statements) route(ctx context.Context, query string) (*bridge.Scope, querier, error) {
 	scope, bypass, err := s.router.Route(ctx, query)
 	if bypass != nil {
@@ -117,7 +118,7 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	return &bufferedResults{queued: queued, received: received, err: err}
 }
 
-// representativeQuery returns the statement that stands for a batch: the first that may write, if there is any.
+// representativeQuery returns the statement by which a batch is routed: the first that may write, or else the last.
 func representativeQuery(b *pgx.Batch) (query string) {
 	for _, queued := range b.QueuedQueries {
 		query = queued.SQL
@@ -156,8 +157,8 @@ func (s statements) CopyFrom(
 	})
 }
 
-// copySource tells the scope on which goroutine pgx reads a source, so that the source's own statements fail instead of
-// waiting for the copy.
+// copySource registers the goroutine on which pgx reads a source with the scope. If the source sends a statement of its
+// own, that statement then fails. It would otherwise wait for the copy, which waits for the source.
 type copySource struct {
 	pgx.CopyFromSource
 

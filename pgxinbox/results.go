@@ -17,7 +17,8 @@ func resultOf[T any](wrapper func(func() error) error, fn func() (T, error)) (re
 	return result, err
 }
 
-// rows are read from the connection one by one. An error closes them, which reads the rest.
+// rows wraps a query's rows, so that every use of the connection goes through scope.withConn. That includes Scan and
+// Values: after an error, pgx closes the rows, which reads the remaining rows from the connection.
 type rows struct {
 	pgx.Rows
 

@@ -38,7 +38,7 @@ func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
 }
 
 // closedTx is a transaction that has ended. tx embeds it, so that the unsupported large objects fail with
-// pgx.ErrTxClosed.
+// pgx.ErrTxClosed. It is taken from the failed results of a batch that begins a transaction.
 var closedTx = func() pgx.Tx {
 	var begins pgx.Batch
 
@@ -92,8 +92,8 @@ func (t *tx) Rollback(ctx context.Context) error {
 // fails.
 const endTimeout = 10 * time.Second
 
-// end ends the savepoint even if ctx has ended. The inbox may still commit then, and would otherwise commit the writes
-// that a rollback should have undone.
+// end ends the savepoint even if ctx has ended, because the inbox may still commit the transaction. If the end of ctx
+// prevented a rollback, the inbox would commit the writes that the rollback should have undone.
 func (t *tx) end(ctx context.Context, statements string) error {
 	if t.savepoint == "" {
 		return errInboxEnds

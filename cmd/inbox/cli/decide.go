@@ -221,7 +221,8 @@ func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, eve
 	return errors.Join(a.printDone(d, n), err)
 }
 
-// decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive.
+// decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive. Unless yes
+// is true, it only counts the events, and asks for --yes.
 func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
 	total, newest, err := count(f.list(ctx, ib, now), limit)
@@ -272,8 +273,8 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 	return a.printDone(d, done)
 }
 
-// inBatches calls apply for batches of events, up to total events in all. It skips the events that became dead letters
-// after newest, because they were not counted or have failed again.
+// inBatches calls apply for batches of events, up to total events in all. total and newest are the results of [count].
+// An event that became a dead letter after newest is skipped: it was not counted, or was requeued and has failed again.
 func inBatches(
 	events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error,
 ) error {

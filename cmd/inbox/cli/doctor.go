@@ -39,7 +39,8 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 
 			findings, failure := ib.Check(c.Context())
 
-			// A role that lacks privileges may be unable to read the version of the tables.
+			// A database role that lacks privileges may be unable to read the version of the tables. So check the
+			// version, and then the consumers' health, only if no privilege is missing.
 			if !slices.ContainsFunc(findings, func(f inbox.Finding) bool { return f.Name == "privileges" }) {
 				if err := checkMigrated(c.Context(), ib, a.flags.table); err != nil {
 					failure = err

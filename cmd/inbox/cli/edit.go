@@ -205,8 +205,8 @@ func isText(payload []byte) bool {
 	return utf8.Valid(payload) && !bytes.ContainsFunc(payload, isControl)
 }
 
-// editInteractively opens a payload in the user's editor, and passes the result to save. It keeps the draft if save
-// refuses it.
+// editInteractively opens a payload in the user's editor, and passes the result to save. If save fails for a changed
+// payload, the temporary file is kept, so that the user's work is not lost.
 func (a *app) editInteractively(payload []byte, save func(edited []byte) error) error {
 	if !isText(payload) {
 		return answerNo("the payload is binary, and a text editor could corrupt it: use --file")

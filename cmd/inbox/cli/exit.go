@@ -48,7 +48,8 @@ func (a *app) classify(ctx context.Context, command string, err error) (code int
 	case errors.As(err, new(no)):
 		return exitNo, err
 	case ctx.Err() != nil:
-		if !errors.As(err, new(partlyDone)) { // an interruption can surface as any database error
+		// An interruption can surface as any database error, so replace that error, unless it says what is left to do.
+		if !errors.As(err, new(partlyDone)) {
 			err = errors.New("interrupted")
 		}
 

@@ -42,7 +42,7 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 }
 
 // refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty
-// filter would match everything.
+// filter would match everything. It also refuses --ignore-case without --error.
 func refuseEmpty(c *cobra.Command) error {
 	names := []string{
 		"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision",
@@ -105,8 +105,9 @@ func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.
 	}
 }
 
-// candidates iterates over the events that may match, oldest first. A search and the listing of blocking dead letters
-// have another order, so they are read to their end first.
+// candidates iterates over the events that may match, oldest first. They have the one state that addTo has put into
+// f.states. The inbox returns the results for --payload and --blocking in another order, so candidates reads these
+// results to their end, and then reorders them.
 func (f *filter) candidates(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbox.Entry, error] {
 	var (
 		listing = ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: true})

@@ -90,7 +90,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	var rows [][]string
 
 	for _, c := range h.Consumers {
-		if c.State == inbox.HealthUnknown && len(h.Processes) == 0 { // the note on missing heartbeats says the same
+		// Without any heartbeat, this row would only repeat what writeProcesses prints: no process has reported.
+		if c.State == inbox.HealthUnknown && len(h.Processes) == 0 {
 			continue
 		}
 
@@ -122,8 +123,9 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	b.WriteString("\n")
 }
 
-// healthFindings returns a finding of inbox doctor for each consumer that needs attention. Inbox.Check does not report
-// these findings, because a service calls Check when it starts, before its own heartbeat has reported its consumers.
+// healthFindings returns a finding of inbox doctor for each consumer that raises an alarm, unless a backlog is the
+// cause. Inbox.Check does not report these findings, because a service calls Check when it starts, before its own
+// heartbeat has reported its consumers.
 func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 	for _, c := range h.Consumers {
 		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
@@ -132,7 +134,9 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 				"or inbox mark %[1]s scales-to-zero", c.Consumer)
 		}
 
-		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.
+		// A backlog endangers no guarantee, so it is no finding. A paused consumer with a backlog has the state
+		// HealthPaused instead of HealthBehind. Inbox.Check has its own findings for due messages that are paused, or
+		// that no process serves.
 		isBacklog := c.State == inbox.HealthBehind || c.State == inbox.HealthPaused
 		if c.Alarm && !isBacklog {
 			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})

@@ -129,8 +129,8 @@ func findIDColumn(header []string, name string) (int, error) {
 
 func sameName(a, b string) bool { return bridge.FoldName(a) == bridge.FoldName(b) }
 
-// findHeader looks for the line that names the id column, and returns its number and its delimiter. The number is 0 for
-// a plain list.
+// findHeader looks for the line that names the id column, and sets r.header and r.column from it. It returns the line's
+// number, counted from 1, and its delimiter. The number is 0 for a plain list, which has no header.
 func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
@@ -190,7 +190,7 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 		cells, err := rows.Read()
 
 		switch {
-		case err == io.EOF: // a wrapped EOF is a broken connection
+		case err == io.EOF: // not errors.Is: a wrapped EOF means a broken connection, not the end of the file
 			return nil
 		case errors.As(err, &malformed):
 			return fmt.Errorf("line %d: %w", headerLine+malformed.StartLine, malformed.Err)

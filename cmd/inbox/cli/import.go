@@ -83,7 +83,7 @@ WithEventTime must call Inbox.Import instead.`,
 // run imports the ids. It first copies them to a temporary file, the spool, so that invalid input imports nothing and
 // no query is open during the writes.
 func (im importer) run(ctx context.Context) error {
-	ib, err := im.open(ctx, inbox.WithLogger(watermill.NopLogger{})) // check prints the findings
+	ib, err := im.open(ctx, inbox.WithLogger(watermill.NopLogger{})) // im.check prints what the inbox would log
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (im importer) collect(ctx context.Context, spool io.Writer) (in importResul
 	}
 
 	if im.query != "" {
-		err = queryIDs(ctx, im.db, im.query, add)
+		err = queryIDs(ctx, im.db, im.query, add) // im.open has set im.db
 	} else {
 		in.Column, err = im.readFile(add)
 		if err != nil {
@@ -212,8 +212,9 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 	return r.header[r.column], nil
 }
 
-// check compares the events with what the service has recorded. A mismatch is an error unless --force was given, and
-// all other findings are warnings. It returns the first ids as they will be stored.
+// check compares the events with what the service has recorded. Unless --force was given, a mismatch is an error, and
+// so is a doubt if the consumer's name looks mistyped. All other findings are warnings. check returns the first ids as
+// they will be stored.
 func (im importer) check(
 	ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error],
 ) (first []string, err error) {

@@ -27,7 +27,7 @@ type rowFilter struct {
 // selects reports whether to import a row.
 func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool, error) {
 	cells = append(cells, make([]string, max(0, len(header)-len(cells)))...)
-	decided := []int{idIndex}
+	decided := []int{idIndex} // the index of the id column, followed by the indexes of the columns that --where names
 
 	for _, condition := range f.where {
 		name, wanted, found := strings.Cut(condition, "=")
@@ -81,7 +81,10 @@ var (
 )
 
 // checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with
-// --column or --where. The error has no values, because a column may hold payloads.
+// --column or --where. An accepted column that no flag names goes into f.unnamed, for a warning.
+//
+// decided has the index of the id column, followed by the indexes of the columns that --where names. The error quotes
+// no cells, because a column may hold payloads.
 func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
 	var others []string
 

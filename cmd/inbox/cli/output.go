@@ -309,8 +309,8 @@ func entryOf(e inbox.Entry, payload bool) entry {
 	return j
 }
 
-// completeList loads the details that entries read with Filter.Brief lack, but a list prints: topics and message UUIDs
-// for --json, and the ordering keys that dead letters block.
+// completeList fills in the details that a list prints, but Filter.Brief has omitted from the entries: topics and
+// message UUIDs for --json, and the ordering keys that dead letters block.
 func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox.Entry) error {
 	incomplete := make(map[inbox.Key]*inbox.Entry)
 

@@ -111,9 +111,12 @@ func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer strin
 	return nil
 }
 
+// warnUnlessSubscribed warns if no process reports a subscription of the inbox for the consumer, whether running or
+// ended. A pause affects only such subscriptions.
 func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consumer string) error {
 	health, err := ib.Health(ctx, defaultTolerance)
-	if err != nil || healthOf(health, consumer).IgnoresPause { // a refusal or another warning follows
+	// A consumer that ignores pauses needs no warning here: PauseAs refuses it, or warnIfPauseIsIgnored warns of it.
+	if err != nil || healthOf(health, consumer).IgnoresPause {
 		return err
 	}
 

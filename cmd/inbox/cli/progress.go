@@ -9,7 +9,7 @@ import (
 type progress struct {
 	app   *app
 	what  string
-	total int64
+	total int64 // 0 if it is unknown
 	began time.Time
 	shown time.Time
 }

@@ -88,7 +88,8 @@ func describeState(e inbox.Entry) string {
 	}
 }
 
-// resolutionsOf returns the distinct resolutions of an event, oldest first.
+// resolutionsOf returns how an event was given up, followed by its erasure. If the erasure itself gave the event up,
+// both describe the same action, so only the erasure is returned.
 func resolutionsOf(e inbox.Entry) (resolutions []*inbox.Resolution) {
 	if e.Resolution != nil && e.Resolution.Kind != inbox.ResolutionErased {
 		resolutions = append(resolutions, e.Resolution)

@@ -159,7 +159,8 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 
 		switch {
 		case err != nil || len(found) > 0: // no further lookup is needed
-		// An index finds an id that contains a time. Without states, there is no shorter listing to scan.
+		// Look the id up by itself if it contains a time, because an index then finds it. Do the same if the scope has
+		// all states, because then there is no listing that is shorter than the table.
 		case isTimed(name) || s.states == nil:
 			found, err = collect(ib.Entries(ctx, inbox.Filter{EventID: name, Brief: true}))
 			found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return !hasID(e, name) })

@@ -15,7 +15,8 @@ import (
 
 var errNoMessages = errors.New("the command line handles no messages")
 
-// shardKeyOptions has an option for each type of shard key.
+// shardKeyOptions has an option for each type of shard key. The command line handles no messages, so the functions only
+// tell the inbox the key's type.
 var shardKeyOptions = map[string]inbox.Option{
 	"integer": inbox.WithShardKey(func(*message.Message) (int64, error) { return 0, errNoMessages }),
 	"text":    inbox.WithShardKey(func(*message.Message) (string, error) { return "", errNoMessages }),

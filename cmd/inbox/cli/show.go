@@ -119,7 +119,9 @@ three seconds, or completely with --scan.`,
 // scanTimeout limits table scans that the user has not asked for.
 const scanTimeout = 3 * time.Second
 
-// find returns the entries for an event, whose id may also be a key.
+// find returns the entries for an event, whose id may also be a key. It first looks up the keys that it can derive. If
+// that finds nothing and the consumer or the source is missing, it searches the table for the id, up to scanTimeout.
+// With scan, it ignores the consumer and the source, and searches without a time limit.
 func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]inbox.Entry, error) {
 	const most = 100
 
