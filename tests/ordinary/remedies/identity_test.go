@@ -35,7 +35,7 @@ func TestIdentity(t *testing.T) {
 	}, {
 		name:   "new messages instead of copies",
 		page:   "docs/id-formats.md",
-		quotes: []string{"Create each output with `message.NewMessage`, a new UUID and the handler's context."},
+		quotes: []string{"Create each output with `message.NewMessageWithContext`, a new UUID and the handler's context."},
 		run:    publishTwoNewParcels,
 		want:   "16 parcels",
 	}, {
@@ -122,8 +122,7 @@ func publishTwoNewParcels(t *testing.T, s *shop) string {
 	s.start(func(msg *message.Message) error {
 		parcels := make([]*message.Message, 2)
 		for i := range parcels {
-			parcels[i] = message.NewMessage(watermill.NewUUID(), msg.Payload)
-			parcels[i].SetContext(msg.Context())
+			parcels[i] = message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload)
 		}
 
 		return s.events.Publish("parcels", parcels...)
