@@ -76,16 +76,14 @@ func (db *DB) termsFor(a Applicant) terms {
 // has timed out. Without that probe, each waiting message would spend its own timeout on a silent server, and fail. The
 // applicant keeps its place meanwhile, so that the redeliveries of a slow event cannot overtake it.
 func (db *DB) mayBeSilent(a Applicant) bool {
+	ctx := context.WithoutCancel(a.Context) // a shutdown is no sign of silence; the probe has its own time limit
+
 	outages := db.Outages
 	if a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe) {
-		outages = outages.For(a.ShardKey).locate(a.Context)
+		outages = outages.For(a.ShardKey).locate(ctx)
 	}
 
-	if !outages.NeedsProbe() {
-		return false
-	}
-
-	return outages.checkHealth(a.Context) == unavailable || a.Context.Err() != nil
+	return outages.NeedsProbe() && outages.checkHealth(ctx) == unavailable
 }
 
 // Begin calls begin, which uses one connection at a time. The admission ends with the transaction, at its deadline,
