@@ -304,7 +304,7 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		isStored := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.LongestStored }
 
 		// Storing is meant for slow handlers, whereas any other attempt keeps the broker waiting.
-		normalAttempt := time.Minute
+		normalAttempt := heartbeat.NormalAttempt
 		if slices.ContainsFunc(a.Ready, isStored) {
 			normalAttempt = normalWait
 		}
@@ -315,7 +315,7 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	// A consumer that has stopped failing may only have lost its broker, so failures that have lasted for a minute
 	// count until any process succeeds. A paused consumer is exempt, because it cannot succeed.
 	for _, r := range a.Ready {
-		if r.State.IsRetryingOneEvent() {
+		if r.State.IsRetryingOneEvent() && !a.RetriesSeveralEvents() {
 			continue
 		}
 

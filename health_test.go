@@ -28,6 +28,17 @@ func TestVerdicts(t *testing.T) {
 	retried := failed(400, 400, 900)
 	retried.LastFailure = ago(5) // in a replica
 
+	// Each of two replicas has failed once, 90 s and 5 s ago.
+	inReplicas := func(first, second string) evidence {
+		earlier := failed(90, 90, 900)
+		earlier.Ready[0].State.RetriedEventID = first
+		later := failed(5, 5, 900)
+		later.Ready[0].State.RetriedEventID = second
+		later.Ready = append(later.Ready, earlier.Ready...)
+
+		return later
+	}
+
 	for name, test := range map[string]struct {
 		evidence  evidence
 		paused    []string
@@ -40,6 +51,8 @@ func TestVerdicts(t *testing.T) {
 		"failures, then a replica's success": {evidence: failed(400, 310, 5), want: "healthy false"},
 		"failures, then a pause":             {evidence: failed(400, 310, 900), paused: []string{"billing"}, want: "paused false"},
 		"a stored event's retries":           {evidence: retried, want: "healthy false"},
+		"one event fails in two replicas":    {evidence: inReplicas("e1", "e1"), want: "healthy false"},
+		"two events fail in two replicas":    {evidence: inReplicas("e1", "e2"), want: "failing true"},
 		"one failure, then silence":          {evidence: failed(80, 80, 900), want: "healthy false: last message 1m20s ago; the connection"},
 		"an idle consumer":                   {evidence: evidence{Ready: []heartbeat.Run{{}}}, want: "healthy false: no new message"},
 		"an assumed consumer":                {evidence: evidence{Ready: []heartbeat.Run{{Assumed: true}}}, want: "healthy false: unconfirmed"},

@@ -85,8 +85,8 @@ type ProcessConsumer struct {
 	LastSuccess, LastFailure time.Time
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
-	// Running is the number of attempts in progress. LongestAttempt is the age of the oldest, and LongestEventID its
-	// event's id.
+	// Running is the number of attempts in progress. LongestAttempt is the duration of the longest so far, and
+	// LongestEventID its event's id. With [WithTxTimeout], the wait for other handlers' connections does not count.
 	Running        int
 	LongestAttempt time.Duration
 	LongestEventID string

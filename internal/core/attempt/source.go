@@ -24,8 +24,8 @@ type Source interface {
 	Refused(err error)
 	// RunInTx runs fn in a transaction that completes the message.
 	RunInTx(ctx context.Context, fn func(m Member) error) error
-	// Reserve makes sure that no other copy of the event runs beside this attempt. It returns true if the event is
-	// already on record, and so cannot be reserved.
+	// Reserve makes sure that no other copy of the event runs beside this attempt. It returns true if the handler
+	// must not run: the event is already on record, or the message was stored behind its ordering key.
 	Reserve() (duplicate bool, err error)
 	// SkipDuplicate finishes the message after Reserve has found a duplicate.
 	SkipDuplicate()

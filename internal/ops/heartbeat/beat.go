@@ -94,7 +94,11 @@ type ConsumerState struct {
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
 	LongestEventID string        `json:"longest_event_id,omitempty"`
-	LongestStored  bool          `json:"longest_stored,omitempty"` // see Consumer.Begin
+	// LongestStored says that the longest attempt is at a stored event, and that no other attempt has kept the broker
+	// waiting for longer than NormalAttempt.
+	LongestStored bool `json:"longest_stored,omitempty"`
+
+	RetriedEventID string `json:"retried_event_id,omitempty"` // the stored event that has caused all current failures
 
 	StuckFor     time.Duration `json:"stuck_for,omitempty"`
 	StuckEventID string        `json:"stuck_event_id,omitempty"`

@@ -139,7 +139,7 @@ func TestTheLongestAttemptAndAStuckMessage(t *testing.T) {
 		)
 
 		for _, id := range []string{"e1", "e2", "e3", "e4"} {
-			attempts = append(attempts, c.Begin(id, false))
+			attempts = append(attempts, c.Begin(id, false, new(QueueTime)))
 			c.NoteStuck("large", errors.New("too large"))
 			time.Sleep(30 * time.Second)
 		}
@@ -203,7 +203,7 @@ func BenchmarkTrackingAnAttempt(b *testing.B) {
 	b.ReportAllocs()
 
 	for b.Loop() {
-		tracker.Of("billing").Begin("e1", false).End()
+		tracker.Of("billing").Begin("e1", false, new(QueueTime)).End()
 		tracker.Of("billing").Succeeded.Add(1)
 	}
 }

@@ -17,8 +17,7 @@ type streak struct {
 // noteAttempt records the beginning of an attempt, given the consumer's current totals. It starts a new streak unless
 // the consumer is failing.
 func (s *streak) noteAttempt(eventID string, totals Counts) {
-	isFailing := totals.Succeeded == s.before.Succeeded && totals.Failed > s.before.Failed
-	if !isFailing {
+	if !s.isFailing(totals) {
 		*s = streak{eventID: eventID, before: totals}
 	}
 
@@ -27,12 +26,31 @@ func (s *streak) noteAttempt(eventID string, totals Counts) {
 	}
 }
 
+// isFailing reports whether the streak has a failure and no success.
+func (s *streak) isFailing(totals Counts) bool {
+	return totals.Succeeded == s.before.Succeeded && totals.Failed > s.before.Failed
+}
+
 // isOneEvent reports whether the attempts at one event account for all failures of the streak.
 func (s *streak) isOneEvent(totals Counts) bool { return totals.Failed-s.before.Failed <= s.attempts }
 
 // IsRetryingOneEvent reports whether a single stored event has caused the failures since the last success.
 func (s ConsumerState) IsRetryingOneEvent() bool {
 	return s.Subscribed && s.FirstFailure != 0 && s.FirstFailure == s.LastFailure
+}
+
+// RetriesSeveralEvents reports whether the ready processes have failed at different stored events since the last
+// success. Each process alone may then seem to retry a single event.
+func (a Availability) RetriesSeveralEvents() bool {
+	events := make(map[string]bool)
+
+	for _, r := range a.Ready {
+		if r.State.RetriedEventID != "" && r.State.LastFailure > a.LastSuccess {
+			events[r.State.RetriedEventID] = true
+		}
+	}
+
+	return len(events) > 1
 }
 
 // endInterruptedStreaks restarts a consumer's streak in next if another process has had a success since this process's

@@ -28,7 +28,7 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 
 		for i, step := range strings.Fields(steps) {
 			if step != "refused" {
-				c.Begin(step, false).End()
+				c.Begin(step, false, new(QueueTime)).End()
 			}
 
 			switch step {
@@ -47,6 +47,10 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 
 		if got := state.IsRetryingOneEvent(); got != want {
 			t.Errorf("%s: got %t, want %t", steps, got, want)
+		}
+
+		if namesEvent := state.RetriedEventID == "a"; namesEvent != want {
+			t.Errorf("%s: got the retried event %q", steps, state.RetriedEventID)
 		}
 	}
 }

@@ -122,12 +122,13 @@ type Attempt struct {
 	number   uint64 // attempts are numbered in the order in which they begin
 	eventID  string
 	began    time.Time
+	queued   *QueueTime
 	stored   bool
 }
 
-// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. The
-// caller must call End once.
-func (c *Consumer) Begin(eventID string, stored bool) Attempt {
+// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. The time
+// in queued does not count towards the attempt's duration. The caller must call End once.
+func (c *Consumer) Begin(eventID string, stored bool, queued *QueueTime) Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -138,7 +139,14 @@ func (c *Consumer) Begin(eventID string, stored bool) Attempt {
 	c.streak.noteAttempt(eventID, c.totals())
 
 	c.attempts++
-	a := Attempt{consumer: c, number: c.attempts, eventID: eventID, began: time.Now(), stored: stored}
+	a := Attempt{
+		consumer: c,
+		number:   c.attempts,
+		eventID:  eventID,
+		began:    time.Now(),
+		queued:   queued,
+		stored:   stored,
+	}
 	c.running[a] = struct{}{}
 
 	return a
@@ -249,6 +257,10 @@ func (c *Consumer) observe() (s ConsumerState) {
 	s.Unsubscribed = c.hasSubscribed && len(c.subscriptions) == 0
 	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
 
+	if s.isOneStoredEvent && c.streak.isFailing(s.Counts) {
+		s.RetriedEventID = identity.Printable(c.streak.eventID)
+	}
+
 	// Take the first probe that is not nil.
 	probe := cmp.Or(c.subscriptions...)
 	if probe == nil {
@@ -260,14 +272,7 @@ func (c *Consumer) observe() (s ConsumerState) {
 	}
 
 	s.Running = len(c.running)
-	if s.Running > 0 {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int {
-			return cmp.Compare(a.number, b.number)
-		})
-		s.LongestAttempt = time.Since(oldest.began)
-		s.LongestEventID = identity.Printable(oldest.eventID)
-		s.LongestStored = oldest.stored
-	}
+	c.observeLongestAttempt(&s)
 
 	if time.Since(c.stuck.last) <= maxRepeatPause {
 		s.StuckFor = c.stuck.last.Sub(c.stuck.first)
@@ -276,4 +281,32 @@ func (c *Consumer) observe() (s ConsumerState) {
 	}
 
 	return s
+}
+
+// NormalAttempt is how long an attempt may keep a message of the broker waiting before it counts as stalled.
+const NormalAttempt = time.Minute
+
+// observeLongestAttempt describes the longest running attempt in s. The caller holds mu.
+func (c *Consumer) observeLongestAttempt(s *ConsumerState) {
+	byNumber := func(a, b Attempt) int { return cmp.Compare(a.number, b.number) }
+	stallsBroker := false
+
+	for i, a := range slices.SortedFunc(maps.Keys(c.running), byNumber) {
+		queued := a.queued.Total()
+		lasted := time.Since(a.began) - queued
+
+		if i == 0 || lasted > s.LongestAttempt {
+			s.LongestAttempt = lasted
+			s.LongestEventID = identity.Printable(a.eventID)
+			s.LongestStored = a.stored
+		}
+
+		if !a.stored && lasted > NormalAttempt {
+			stallsBroker = true
+		}
+	}
+
+	if stallsBroker {
+		s.LongestStored = false
+	}
 }
