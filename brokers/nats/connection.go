@@ -105,8 +105,9 @@ func (e *clientEvents) install(o *nats.Options) {
 
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
-		denied := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) ||
-			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // the code that sent the request reports it
+		senderHandlesIt := strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`) ||
+			strings.Contains(err.Error(), `"$JS.API.STREAM.INFO.`)
+		denied := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) || senderHandlesIt)
 
 		if !broken && !denied && e.logged.Due(nil, time.Now()) {
 			bridge.LogError(e.logger, "nats-client-error", err, nil)

@@ -31,8 +31,9 @@ func (s *Subscriber) hasGeneratedSubject(info *nats.ConsumerInfo) bool {
 		return true
 	}
 
-	// Custom prefixes usually extend the default prefix, as in _INBOX_billing.
-	hasInboxPrefix := strings.Contains(subject, "_INBOX") || strings.HasPrefix(subject, s.conn.Opts.InboxPrefix+".")
+	// Another client may have created the consumer. Its prefix is unknown, but usually like _INBOX_billing or app.inbox.
+	hasInboxPrefix := strings.Contains(strings.ToUpper(subject), "INBOX") ||
+		strings.HasPrefix(subject, s.conn.Opts.InboxPrefix+".")
 
 	return hasInboxPrefix && clientInbox.MatchString(subject)
 }

@@ -141,6 +141,7 @@ var (
 // instance is a subscriber with its own connection.
 type instance struct {
 	received, handled atomic.Int64
+	started           []string // the ids of the received messages, in order; read it only after stop
 	stop              func()
 }
 
@@ -167,6 +168,7 @@ func (g *group) start(handle handler) *instance {
 	working.Go(func() {
 		for msg := range messages {
 			in.received.Add(1)
+			in.started = append(in.started, msg.UUID)
 			working.Go(func() { g.answer(in, msg, handle(ctx, msg)) })
 		}
 	})

@@ -2,6 +2,7 @@ package instances_test
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -121,6 +122,27 @@ var sharingCases = []struct {
 		g.start(quick)
 		g.awaitAllBut(0)
 	}},
+	{name: "a lone instance starts its messages in order", run: func(g *natsGroup) {
+		g.publish("good", defaultPrefetch+4)
+		gate := make(chan struct{})
+		in := g.start(func(ctx context.Context, _ *message.Message) error {
+			select {
+			case <-gate:
+			case <-ctx.Done():
+			}
+
+			return nil
+		})
+
+		for range 3 { // a new event arrives while the instance has returned its newest message
+			g.publishDuringProbe()
+		}
+
+		close(gate)
+		g.awaitAllBut(0)
+		in.stop()
+		require.Equal(g.t, "the order", in.started, goodEvents(g.published))
+	}},
 	{name: "a raised prefetch", run: func(g *natsGroup) {
 		g.start(quick).stop()
 		g.prefetch = 128
@@ -163,7 +185,8 @@ func TestSharingOnNATS(t *testing.T) {
 type natsGroup struct {
 	*group
 
-	js natsgo.JetStreamContext
+	conn *natsgo.Conn
+	js   natsgo.JetStreamContext
 }
 
 func newNATSGroup(t *testing.T) *natsGroup {
@@ -179,7 +202,7 @@ func newNATSGroup(t *testing.T) *natsGroup {
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, js.DeleteStream(g.topic)) })
 
-	return &natsGroup{group: g, js: js}
+	return &natsGroup{group: g, conn: conn, js: js}
 }
 
 func (g *natsGroup) consumer() *natsgo.ConsumerInfo {
@@ -220,6 +243,36 @@ func (g *natsGroup) awaitFill() {
 
 		return info.NumPending == 0 || info.NumAckPending == info.Config.MaxAckPending
 	})
+}
+
+// publishDuringProbe publishes an event as soon as an instance returns a message, and waits for the delivery of both.
+func (g *natsGroup) publishDuringProbe() {
+	g.t.Helper()
+
+	answers, err := g.conn.SubscribeSync("$JS.ACK." + g.topic + ".>")
+	require.OK(g.t, err)
+
+	for returned := false; !returned; {
+		answer, err := answers.NextMsg(require.Patience)
+		require.OK(g.t, err)
+
+		returned = strings.HasPrefix(string(answer.Data), "-NAK")
+	}
+
+	require.OK(g.t, answers.Unsubscribe())
+
+	before := g.consumer().Delivered.Consumer
+	g.publish("good", 1)
+	require.Eventually(g.t, "both deliveries", func() bool { return g.consumer().Delivered.Consumer >= before+2 })
+}
+
+// goodEvents returns the ids of the first events of the kind "good".
+func goodEvents(count int) (ids []string) {
+	for i := range count {
+		ids = append(ids, "good"+strconv.Itoa(i+1))
+	}
+
+	return ids
 }
 
 func (g *natsGroup) startEqual(count int, handle handler) (instances []*instance) {

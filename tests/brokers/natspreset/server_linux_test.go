@@ -169,6 +169,22 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	o.publish("m")
 	v.handle("m")
 	require.OK(t, v.Ready(t.Context()))
+	require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
+}
+
+func TestAServerThatCapsMaxAckPendingGetsALowerLimit(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	require.OK(t, o.Stop(t.Context()))
+	o.Config += "\njetstream { limits { max_ack_pending: 500 } }"
+	require.OK(t, o.Start(t.Context()))
+	require.Eventually(t, "the operator has reconnected", func() bool { return o.conn.FlushTimeout(time.Second) == nil })
+
+	for _, step := range []struct{ prefetch, limit int }{{2, 24}, {32, 384}} { // creates the consumer, then raises its limit
+		o.start(nats.WithPrefetch(step.prefetch)).requireNoErrors()
+		require.Equal(t, "MaxAckPending", o.consumer(o.presetConsumer()).Config.MaxAckPending, step.limit)
+	}
 }
 
 func TestADeniedDeliverSubjectIsAnError(t *testing.T) {
