@@ -85,6 +85,9 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 	return c
 }
 
+// isPreset reports whether the subscriber comes from NewDurableSubscriber. Only such a consumer has a topology.
+func (c *consumer) isPreset() bool { return c.topology != nil }
+
 func (s *Subscriber) newSubscription(fields watermill.LogFields) *prefetch.Subscription {
 	pause := nackPause
 	if s.config.Consume.NoRequeueOnNack { // a nacked message does not come back
@@ -112,7 +115,7 @@ type link struct {
 
 // build declares the topology.
 func (c *consumer) build(ctx context.Context) error {
-	if c.topology != nil {
+	if c.isPreset() {
 		return c.topology.ensure(ctx)
 	}
 
@@ -125,7 +128,7 @@ func (c *consumer) buildConfigured(channel *amqp.Channel) error {
 
 // open declares the topology, and starts consuming on a new channel.
 func (c *consumer) open(ctx context.Context) (link, error) {
-	if c.topology != nil {
+	if c.isPreset() {
 		if err := c.topology.ensure(ctx); err != nil {
 			return link{}, err
 		}
@@ -147,7 +150,7 @@ func (c *consumer) open(ctx context.Context) (link, error) {
 }
 
 func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
-	if c.topology == nil {
+	if !c.isPreset() {
 		// Declare on the consuming channel, which remembers a queue name that the server chose.
 		if err := c.buildConfigured(channel); err != nil {
 			return link{}, err
@@ -252,7 +255,8 @@ func (c *consumer) consume(ctx context.Context, l link) {
 	if subscribeEnded {
 		c.end(src, l)
 	} else {
-		if !l.channel.IsClosed() {
+		cancelledByServer := !l.channel.IsClosed()
+		if cancelledByServer {
 			c.health.Lost(errCancelled)
 		}
 
@@ -273,7 +277,7 @@ func (c *consumer) watch(ctx context.Context, l link) {
 
 	checks := make(chan error)
 
-	if c.topology != nil {
+	if c.isPreset() {
 		go c.topology.watch(ctx, checks) // not awaited, since a request may block until the connection is closed
 	}
 
@@ -319,7 +323,8 @@ func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool 
 // end lets running handlers finish. An ordered consumer is not cancelled first: another consumer would get messages
 // whose keys are still being handled here, or would overtake the messages that wait here.
 func (c *consumer) end(src *prefetch.Source, l link) {
-	if c.settings.OrderingKey != nil || c.settings.Prefetch == 1 {
+	ordered := c.settings.OrderingKey != nil || c.settings.Prefetch == 1
+	if ordered {
 		c.closeRequeues.Store(true)
 	} else {
 		c.cancel(l)

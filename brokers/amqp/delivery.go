@@ -44,11 +44,11 @@ func (d *delivery) Unmarshal() (*message.Message, error) {
 		return nil, err
 	}
 
-	if d.failures > 0 {
+	if d.failedLocally() {
 		msg.Metadata.Set(deliveryCountHeader, strconv.Itoa(d.deliveryCount()))
 	}
 
-	if d.delivered.Redelivered || d.failures > 0 {
+	if d.delivered.Redelivered || d.failedLocally() {
 		msg.Metadata.Set(wmamqp.MetadataRedeliveredKey, "true")
 	}
 

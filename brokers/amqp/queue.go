@@ -145,18 +145,23 @@ func parseDifference(err error) (difference, bool) {
 	d := difference{property: property[1]}
 
 	value := currentValue.FindStringSubmatch(refusal.Reason)
-	if value == nil || value[1] == "none" {
-		return d, value != nil
+	if value == nil {
+		return d, false
+	}
+
+	if value[1] == "none" { // the property is not set
+		return d, true
 	}
 
 	// Only one of the two groups has matched, depending on the server's wording.
 	current := value[2] + value[3]
-	number, notNumber := strconv.ParseInt(current, 10, 64)
+	number, err := strconv.ParseInt(current, 10, 64)
+	isNumber := err == nil
 
 	switch {
 	case d.property == deadLetterArg || d.property == deadLetterKeyArg: // names are strings, even "1" or "true"
 		d.current = current
-	case notNumber == nil:
+	case isNumber:
 		d.current = number
 	case current == "true" || current == "false":
 		d.current = current == "true"

@@ -35,10 +35,13 @@ func (d *delivery) retain() bool {
 	return !d.exhausted() && !d.retainTimedOut()
 }
 
+// failedLocally reports whether retain has counted a failure, which the server does not know of.
+func (d *delivery) failedLocally() bool { return d.failures > 0 }
+
 // deliveryLimit returns the x-delivery-limit of the configuration, or of the queue that a preset has found. A negative
 // value means no limit.
 func (d *delivery) deliveryLimit() (limit int, known bool) {
-	if d.topology != nil {
+	if d.isPreset() {
 		return d.topology.limits.Load().queue.deliveryLimit()
 	}
 
@@ -61,13 +64,14 @@ func (d *delivery) deliveryCount() int {
 // exhausted reports whether local retries have used up the delivery limit.
 func (d *delivery) exhausted() bool {
 	limit, known := d.deliveryLimit()
+	limited := known && limit >= 0
 
-	return d.failures > 0 && known && limit >= 0 && d.deliveryCount() > limit
+	return d.failedLocally() && limited && d.deliveryCount() > limit
 }
 
 // nackMayDrop reports whether a nack uses up the delivery limit of a queue that a preset has not created.
 func (d *delivery) nackMayDrop() bool {
-	if d.topology == nil {
+	if !d.isPreset() {
 		return false
 	}
 
@@ -85,5 +89,5 @@ func (d *delivery) nackMayDrop() bool {
 func (d *delivery) retainTimedOut() bool {
 	_, known := d.deliveryLimit()
 
-	return d.failures > 0 && !known && time.Since(d.received) > retainTimeout
+	return d.failedLocally() && !known && time.Since(d.received) > retainTimeout
 }

@@ -190,8 +190,7 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 
 	var first int64
 
-	// A negative offset is OffsetNewest or OffsetOldest, which means that the group has no valid offset.
-	if claim.InitialOffset() < 0 {
+	if lacksValidOffset(claim) {
 		first, err = a.resolveStartOffset(session, claim, offsets)
 		if err != nil {
 			src.Drop(errRevoked)
@@ -205,6 +204,10 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 
 	return nil
 }
+
+// lacksValidOffset reports whether the group has no offset for the claim's partition, or an offset that is out of
+// range. sarama then starts the claim at OffsetNewest or OffsetOldest, which are negative.
+func lacksValidOffset(claim sarama.ConsumerGroupClaim) bool { return claim.InitialOffset() < 0 }
 
 // release waits for the partition's running handlers. They keep their contexts for a third of handlerTimeout, because
 // the group gives the partition to no other member meanwhile. If the group has already removed this member, the
@@ -241,7 +244,7 @@ func (a *assignment) feed(
 	records <-chan *sarama.ConsumerMessage, first int64,
 ) {
 	ended := session.Context().Done()
-	invalid := claim.InitialOffset() < 0 // the group has no offset, or one that is out of range
+	mustReset := lacksValidOffset(claim)
 
 	for session.Context().Err() == nil { // check first: select would choose at random
 		select {
@@ -254,10 +257,10 @@ func (a *assignment) feed(
 				continue
 			}
 
-			if invalid { // marks only raise the group's offset, and an offset that is out of range may be higher
+			if mustReset { // marks only raise the group's offset, and an offset that is out of range may be higher
 				session.ResetOffset(a.topic, record.Partition, record.Offset, string(a.stamp))
 
-				invalid = false
+				mustReset = false
 			}
 
 			entry := src.Prepare(a.delivery(record))

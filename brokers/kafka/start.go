@@ -75,7 +75,7 @@ func (a *assignment) resolveStartOffset(
 	switch {
 	case claim.InitialOffset() == sarama.OffsetNewest:
 		first = a.commitNewestOffset(session, claim)
-	case committed == nil && a.durable == nil:
+	case committed == nil && !a.isPreset():
 		return 0, nil
 	default:
 		if end > 0 {

@@ -96,6 +96,9 @@ func NewSubscriber(
 	}, nil
 }
 
+// isPreset reports whether the subscriber comes from NewDurableSubscriber.
+func (s *Subscriber) isPreset() bool { return s.durable != nil }
+
 // setDefaults sets the defaults of Watermill's subscriber.
 func setDefaults(config *wmkafka.SubscriberConfig) {
 	config.OverwriteSaramaConfig = cmp.Or(config.OverwriteSaramaConfig, wmkafka.DefaultSaramaSubscriberConfig())
@@ -161,7 +164,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		return nil, fmt.Errorf("kafka: cannot connect: %w", err)
 	}
 
-	if s.durable != nil {
+	if s.isPreset() {
 		if err := ensureTopic(ctx, client, topic); err != nil {
 			return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 		}
@@ -171,10 +174,12 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 	}
 
-	static := s.config.OverwriteSaramaConfig.Consumer.Group.InstanceId
-	if static != "" && !s.member.TryLock() {
+	instanceID := s.config.OverwriteSaramaConfig.Consumer.Group.InstanceId
+
+	isStaticMember := instanceID != ""
+	if isStaticMember && !s.member.TryLock() {
 		err := fmt.Errorf("kafka: SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId is %q, which "+
-			"another Subscribe uses: give each subscription its own Subscriber and InstanceId", static)
+			"another Subscribe uses: give each subscription its own Subscriber and InstanceId", instanceID)
 
 		return nil, errors.Join(err, client.Close())
 	}
@@ -188,7 +193,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		c.run(ctx, client)
 		c.health.End()
 
-		if static != "" { // unlock first: another Subscribe may follow as soon as the message channel is closed
+		if isStaticMember { // unlock first: another Subscribe may follow as soon as the message channel is closed
 			s.member.Unlock()
 		}
 
@@ -214,7 +219,7 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 
 // SubscribeInitializeWithContext is SubscribeInitialize, but stops waiting for the topic when ctx ends.
 func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic string) error {
-	if s.durable == nil {
+	if !s.isPreset() {
 		if s.config.InitializeTopicDetails != nil &&
 			topicExists(s.config.Brokers, s.config.OverwriteSaramaConfig, topic) {
 			return nil

@@ -82,7 +82,7 @@ func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 
 // explainUnknownTopic names the cause of sarama's "unknown topic" for a preset, which has seen its topic in Subscribe.
 func (c *consumer) explainUnknownTopic(err error) error {
-	if c.durable != nil && isUnknownTopic(err) {
+	if c.isPreset() && isUnknownTopic(err) {
 		return fmt.Errorf("%w: %w", errDeleted, err)
 	}
 

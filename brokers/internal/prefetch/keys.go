@@ -72,9 +72,9 @@ func (k keys) isAwaited(e *Entry) bool {
 
 // releaseNext is called when the inbox has the message with this ticket. It returns the entry that this releases, if
 // any.
-func (k keys) releaseNext(key string, p *ordering.Ticket) *Entry {
+func (k keys) releaseNext(key string, ticket *ordering.Ticket) *Entry {
 	q := k[key]
-	if q == nil || q.last != p {
+	if q == nil || q.last != ticket {
 		return nil
 	}
 
@@ -150,7 +150,8 @@ func (k keys) advance(key string, q *keyQueue) *Entry {
 		return nil
 	}
 
-	if !slices.ContainsFunc(q.entries[:q.released], func(e *Entry) bool { return e.state != waiting }) {
+	someAreOut := slices.ContainsFunc(q.entries[:q.released], func(e *Entry) bool { return e.state != waiting })
+	if !someAreOut {
 		q.released = 0
 	}
 

@@ -107,14 +107,16 @@ func (s *Subscription) afterPause(e *Entry) {
 	awaited := s.keys.awaitRedelivery(e) // begin to wait before the broker can deliver it
 	s.settle(e, func() { delay = e.delivery.Nack() })
 
+	sourceEnded := e.state != settling // the end of the source removes the entry while settle has released the lock
+
 	switch {
-	case e.state != settling || delay == NoRedelivery: // the source has ended, or the message will not come again
+	case sourceEnded || delay == NoRedelivery:
 		s.schedule(s.keys.stopAwaiting(e.key, awaited))
 	case s.keys.stillAwaits(e.key, awaited):
 		awaited.timer = time.AfterFunc(delay+s.opts.RedeliveryTimeout, func() { s.overdue(e.key, awaited) })
 	}
 
-	if e.state == settling {
+	if !sourceEnded {
 		s.remove(e)
 		e.source.doneRunning()
 	}

@@ -15,7 +15,9 @@ func (s *Subscription) noteFailure(e *Entry) error {
 	}
 
 	q.failures++
-	if s.warnedOfStall || len(q.entries) == 1 || s.window.room(len(e.source.entries)) {
+
+	holdsUpNoOther := len(q.entries) == 1
+	if s.warnedOfStall || holdsUpNoOther || s.window.room(len(e.source.entries)) {
 		return nil
 	}
 

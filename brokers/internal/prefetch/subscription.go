@@ -205,11 +205,11 @@ func (s *Subscription) schedule(e *Entry) {
 }
 
 // dispatchNext is called when the inbox has the message with this ticket.
-func (s *Subscription) dispatchNext(key string, p *ordering.Ticket) {
+func (s *Subscription) dispatchNext(key string, ticket *ordering.Ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.schedule(s.keys.releaseNext(key, p))
+	s.schedule(s.keys.releaseNext(key, ticket))
 }
 
 // remove finishes an entry, and takes it out of the window.
