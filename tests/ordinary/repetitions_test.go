@@ -172,3 +172,32 @@ func TestRejectOfAConflictMakesNoDeadLetter(t *testing.T) {
 		db.AwaitOnce(t, "e1")
 	})
 }
+
+func TestAHandlerThatIgnoresTheErrorOfItsLastStatement(t *testing.T) {
+	t.Parallel()
+
+	for mode, batching := range map[string]int{"": 1, " in batches": events} {
+		testdb.ForEach(t, testdb.All, "completes a stored message"+mode, func(t *testing.T, db *testdb.DB) {
+			r, ib, _ := newJoinedRepository(t, db, inbox.WithBatching(batching))
+			router, broker := running.NewRouter(t), running.NewBroker()
+
+			subscriber, err := ib.Subscriber("billing", broker, inbox.WithMaxAttempts(1))
+			require.OK(t, err)
+
+			router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+				err := db.WriteEffect(msg.Context(), r, msg.UUID)
+				_ = r.exec(msg.Context(), r, duplicateAccount)
+
+				return err
+			}).AddMiddleware(ib.Middleware)
+
+			running.Run(t, router)
+			broker.DeliverIDs(t, "e1", "e2")
+
+			require.Eventually(t, "each event has a result", func() bool {
+				return db.Count(t, "effects")+len(testdb.Dead(t, ib)) == 2
+			})
+			db.RequireOnce(t, "e1", "e2")
+		})
+	}
+}
