@@ -86,7 +86,7 @@ func EventFromContext(ctx context.Context) (Event, bool) {
 // AfterCommit registers a function to be called after the handler's transaction has been committed, and before returned
 // messages are published and the message is acked. Use it for effects that must not happen if the transaction is rolled
 // back, but may be lost if the process dies right after the commit, such as waking a worker or clearing a cache. For
-// effects that must not be lost, return a message from the handler instead.
+// effects that must not be lost, use [Inbox.Publisher] instead.
 //
 // Functions are called in the order of registration, with a context that has the values of the message's context, but
 // neither its cancellation nor the transaction. A panic is logged, and the other functions are still called. A function

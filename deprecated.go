@@ -62,7 +62,7 @@ func (ib *Inbox) Stale(ctx context.Context, olderThan time.Duration) ([]Entry, e
 
 // Find returns the recorded events with the given keys and their outputs, ordered by key.
 //
-// Deprecated: Use [Inbox.Entries] with Filter{Keys: keys}.
+// Deprecated: Use [Inbox.Entries] with Filter{Keys: keys}. Nil keys match every event there.
 func (ib *Inbox) Find(ctx context.Context, keys ...Key) ([]Entry, error) {
 	if len(keys) == 0 { // an empty filter would match every event
 		return nil, nil
@@ -76,7 +76,7 @@ func (ib *Inbox) Find(ctx context.Context, keys ...Key) ([]Entry, error) {
 
 // Search returns up to limit events with the given id, of any consumer and source, oldest first.
 //
-// Deprecated: Use [Inbox.Entries] with Filter{EventID: id, Limit: limit}.
+// Deprecated: Use [Inbox.Entries] with Filter{EventID: id, Limit: limit}. An empty id matches every event there.
 func (ib *Inbox) Search(ctx context.Context, id string, limit int) ([]Entry, error) {
 	if limit < 1 {
 		return nil, fmt.Errorf("inbox: limit %d of events must be positive", limit)
@@ -178,8 +178,7 @@ func (ib *Inbox) RetryNow(ctx context.Context, keys ...Key) (int64, error) {
 // Backlog returns an [Inbox.Subscriber] without a broker. It dispatches the messages that are already stored for the
 // consumer, such as requeued dead letters.
 //
-// Deprecated: Use [Inbox.Subscriber] with [WithStoreOnFailure], which dispatches new and stored messages to one
-// handler.
+// Deprecated: Use [Inbox.AddHandler], which dispatches new and stored messages to one handler.
 func (ib *Inbox) Backlog(consumer string, opts ...SubscriberOption) (message.Subscriber, error) {
 	idle := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 
@@ -225,7 +224,7 @@ func (c *config) checkDeprecated() error {
 	case c.shardKey != nil && d.maxAttempts > 0:
 		return errors.New("WithShardKey: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
 	case c.shardKey != nil && d.lockTimeout > 0:
-		return errors.New("WithShardKey: use WithTxTimeout instead of WithLockTimeout")
+		return errors.New("WithShardKey cannot be combined with WithLockTimeout")
 	default:
 		return nil
 	}
@@ -244,7 +243,7 @@ func (d deprecatedConfig) configure(db *store.DB) {
 // three more statements per transaction. d is rounded up to milliseconds (on MySQL, to seconds), and must be shorter
 // than [WithTxTimeout]. By default, the database's lock timeout applies.
 //
-// Deprecated: Use [WithTxTimeout], or set the database's lock timeout in the DSN.
+// Deprecated: Set the database's lock timeout in the DSN, which also limits the handlers' lock waits.
 func WithLockTimeout(d time.Duration) Option {
 	const longest = math.MaxInt32 * time.Millisecond // PostgreSQL's highest lock_timeout
 
@@ -255,7 +254,7 @@ func WithLockTimeout(d time.Duration) Option {
 // WithMaxTxRetries sets how many times a transaction is retried after a serialization failure, a deadlock or SQLite's
 // "busy" before the error is returned. n must be at least 1. The default is 10.
 //
-// Deprecated: Keep the default. A message that still fails is redelivered.
+// Deprecated: Keep the default.
 func WithMaxTxRetries(n int) Option {
 	return optionFunc(setIfValid(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n },
 		"WithMaxTxRetries(%d) must be positive", n))

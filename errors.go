@@ -11,8 +11,8 @@ import (
 
 // These errors are returned wrapped, with details of the event, so compare with [errors.Is].
 var (
-	// ErrNoEventID is returned for a message without an event id, see [WithEventID]. The message is nacked, neither
-	// processed nor dropped; with [Inbox.Subscriber] it becomes a dead letter instead.
+	// ErrNoEventID is returned for a message without an event id, see [WithEventID]. The handler is not called. With
+	// [Inbox.AddHandler] or [Inbox.Subscriber], the message becomes a dead letter.
 	ErrNoEventID = errors.New("message has no event id")
 
 	// ErrNoConsumer is returned when the name of the consumer is empty: the middleware runs outside a [message.Router]
@@ -24,8 +24,8 @@ var (
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
 	// ErrInFlight is returned when another transaction is still processing the same event after the lock_timeout of the
-	// connection, and for a copy of an event that is handled inside the event's own handler. The message is nacked;
-	// when it is delivered again, it is a duplicate or is processed.
+	// connection, and for a copy of an event that is handled inside the event's own handler. The attempt fails without
+	// calling the handler.
 	ErrInFlight = store.ErrInFlight
 
 	// ErrLeaseLost is returned by [InTx] and the middleware when a stored message no longer belongs to this worker: its
