@@ -59,8 +59,9 @@ func (a *app) archiveExport(prefix *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export BUCKET --older-than 30d",
 		Short: "Move old processed events to a bucket",
-		Long:  "Move old processed events to a bucket." + bucketHelp,
-		Args:  cobra.ExactArgs(1),
+		Long: `Move old processed events to a bucket. Their redeliveries are handled again.
+A service with a shorter retention deletes them first, so it needs WithArchive.` + bucketHelp,
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if !c.Flags().Changed("older-than") {
 				return usage("--older-than is missing")

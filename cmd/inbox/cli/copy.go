@@ -24,8 +24,9 @@ may keep running. You can interrupt the copy, and repeat it to add newer events.
 With --stopped, unprocessed messages and dead letters are copied too. Stop your
 services first, or these messages are handled in both databases.
 
-The source tables are only read. The target tables must exist (inbox migrate)
-and contain no unfinished events. If their name differs, set INBOX_NEW_TABLE.`,
+The source tables are only read. The target tables must exist and contain no
+unfinished events. If their name differs, set INBOX_NEW_TABLE. Follow "Another
+kind of database" in docs/operations.md.`,
 		Args: cobra.NoArgs,
 		RunE: a.withInbox(func(ctx context.Context, from *inbox.Inbox, _ []string) error {
 			to, err := a.openNew(ctx)

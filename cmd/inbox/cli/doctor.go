@@ -28,7 +28,8 @@ commits, missing privileges, row-level security that breaks backups, a missing
 retention or upkeep, stored messages that no process serves, and consumers that
 are not working.
 
-Use the DSN of the service, because privileges and some settings depend on it.
+Use the service's DSN: the command checks the settings of the connected role,
+and would advise granting write privileges even to a read-only role.
 The command changes nothing. Its exit code is 1 if it finds a problem.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {

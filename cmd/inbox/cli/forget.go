@@ -10,7 +10,7 @@ func (a *app) forget() *cobra.Command {
 	var w eventFlags
 
 	c := &cobra.Command{
-		Use:   "forget EVENT-ID --consumer NAME [--source NAME]",
+		Use:   "forget EVENT-ID --consumer NAME --source NAME",
 		Short: "Forget an event, so that its next delivery is handled again",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

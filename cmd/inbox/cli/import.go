@@ -40,7 +40,8 @@ func (a *app) importIDs() *cobra.Command {
 
 The ids come from --query, or from FILE ("-" is standard input): a list with one
 id per line, CSV with a header, or JSON objects. All ids are checked before the
-first is imported. Services may keep running, and you can repeat the import.
+first is imported, and you can repeat the import. Running services must keep
+their own duplicate check meanwhile: see docs/renaming.md.
 
 Other columns may mark unfinished events or those of other consumers, so such a
 file needs --column, --where or --ignore. A filled processed_at needs no flag.
@@ -67,7 +68,7 @@ WithEventTime must call Inbox.Import instead.`,
 	}
 	c.Flags().StringVar(&im.consumer, "consumer", "", "the handler's `name`")
 	c.Flags().StringVar(&im.source, "source", "", "the `name` of the events' source, usually the topic")
-	c.Flags().StringVar(&im.query, "query", "", "`SQL` that returns the ids from the same database")
+	c.Flags().StringVar(&im.query, "query", "", "`SQL` that returns the ids of finished events from this database")
 	c.Flags().StringVar(&im.rows.column, "column", "", "the `name` of the file's column with the ids")
 	c.Flags().StringArrayVar(&im.rows.where, "where", nil,
 		"only rows of the file with this `COLUMN=VALUE`; may be repeated")

@@ -82,7 +82,9 @@ func (a *app) migrate() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "migrate",
 		Short: "Create the tables, or update them to this version",
-		Args:  cobra.NoArgs,
+		Long: `Create the tables, or update them to this version. Pass the flags that match
+your service's options.`,
+		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.creates = !dryRun
 

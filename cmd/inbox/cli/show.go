@@ -24,7 +24,7 @@ type eventFlags struct {
 
 func (w *eventFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&w.consumer, "consumer", "", "name of the handler or subscriber")
-	c.Flags().StringVar(&w.source, "source", "", "the event's source, by default the topic")
+	c.Flags().StringVar(&w.source, "source", "", "the event's source, usually its topic")
 	c.Flags().StringVar(&w.at, "time", "",
 		"the event's time as 2006-01-02T15:04:05.999Z, if it came from WithEventTime")
 }
