@@ -1,11 +1,12 @@
 // Package archive writes an inbox's expired records to a bucket (a local folder, S3, Google Cloud Storage or Azure) and
-// searches them, for example to find out whether an event was handled two years ago.
+// searches them.
 //
 // [Archive.Write] is a function for inbox.WithArchive, which calls it with rows before they are deleted:
 //
 //	store, err := archive.Open(ctx, "s3://events-archive?region=eu-central-1", archive.WithPrefix("billing"))
 //	...
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour), inbox.WithArchive(store.Write))
+//	router.AddPlugin(ib.Plugin)
 //
 // The program must import the driver of the bucket, here _ "gocloud.dev/blob/s3blob".
 //
@@ -33,15 +34,13 @@
 // such as 2026/12/.
 //
 // A row's time is the event's own time if the key contains it, and otherwise the time when the event was received, in
-// UTC. So an event whose id is a UUIDv7 or a ULID is found by listing one day and reading an object or two, however
-// large the archive is. For other ids, limit the time in the [Query], or the search reads the whole archive.
+// UTC. [Query] says which searches read the whole archive.
 //
 // Objects can be deleted at any time, for example by a lifecycle rule of the bucket. Do not move them to other folders:
 // a search would not find them.
 //
 // # Failures
 //
-// Write blocks until the bucket responds or its context is done. A failed Write creates no object, but may leave
-// partial data behind. On S3, the lifecycle rule AbortIncompleteMultipartUpload removes it. In a local folder, a killed
-// process can leave a file with the suffix .tmp.
+// A failed Write may leave partial data behind. On S3, the lifecycle rule AbortIncompleteMultipartUpload removes it. In
+// a local folder, a killed process can leave a file with the suffix .tmp.
 package archive

@@ -11,9 +11,12 @@ import (
 
 // Query selects the rows that match all of its non-zero fields. The zero Query selects all rows.
 //
-// To ask whether an event was handled, set Consumer, Source and ID, or Keys with the result of [inbox.KeyOf]. Both
-// forms match arbitrary bytes exactly. If the id is a UUIDv7 or a ULID, or the key contains a time, only objects of
-// that time are read. Otherwise set From and To, or the whole archive is read.
+// To find one event, set Consumer, Source and ID, or Keys with the result of [inbox.KeyOf]. Both forms match arbitrary
+// bytes exactly. If the id is a UUIDv7 or a ULID, or the key contains a time, only objects of that time are read.
+// Otherwise set From and To, or the whole archive is read.
+//
+// The archive has only expired events, and also those that were dead or given up: see State and Resolution in
+// [inbox.Entry].
 type Query struct {
 	// Keys selects the rows with any of these keys, in one pass.
 	Keys []inbox.Key

@@ -29,8 +29,6 @@ import (
 //
 // Memory use is bounded by the object names of one folder, the largest returned row, and about 40 bytes for each
 // returned row that could appear again: the rows of the hour being read, and of objects that span several days.
-//
-// Objects are read one after another. To search faster, run searches for different times in parallel.
 func (a *Archive) Search(ctx context.Context, q Query) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		m, err := q.matcher()

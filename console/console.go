@@ -20,7 +20,7 @@ import (
 // New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or
 // without [http.StripPrefix]:
 //
-//	http.Handle("/inbox/", handler)
+//	http.Handle("/inbox/", requireLogin(handler))
 //
 // The handler does not authenticate requests, so mount it behind your login. By default it is read-only and shows
 // payloads; see [WithAuthorize] and [WithAuthorizePayloads]. New returns an error if ib is nil or an option is invalid.

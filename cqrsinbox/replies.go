@@ -15,16 +15,18 @@ import (
 )
 
 // Replies is the Publisher for the request-reply backends of a [NewRequestProcessor]. It stores each reply in the
-// command's transaction and publishes it after the commit. A repeated command gets the stored reply without running the
-// handler. Replies is safe for concurrent use.
+// command's transaction and publishes it after the commit. A command that is sent again runs the handler again, unless
+// it has the same event id: https://github.com/watermill-inbox/inbox/blob/main/docs/request-reply.md#repeated-requests
+//
+// Replies is safe for concurrent use.
 type Replies struct {
 	// Publisher sends the replies. It is required.
 	Publisher message.Publisher
 
 	// IsFinal reports whether a handler's error is the command's result, such as "out of stock". The handler's writes
 	// are then undone, the command is recorded as processed, and the caller gets the error. After any other error the
-	// command is retried, and the caller keeps waiting. By default no error is final. A backend with AckCommandErrors
-	// makes every error final.
+	// command is retried or becomes a dead letter, which gets no reply. By default no error is final. A backend with
+	// AckCommandErrors makes every error final.
 	IsFinal func(err error) bool
 }
 

@@ -3,7 +3,9 @@
 //	inbox.WithEventID(eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id"), eventid.Header("event_id"),
 //		func(msg *message.Message) string { return msg.UUID })
 //
-// These options replace the default for all handlers of an inbox, so the extractors must cover every producer.
+// These options replace the default for all handlers of an inbox, so the extractors must cover every producer. For
+// CloudEvents, also pass inbox.WithKnownProducers. A later change makes handled events look new:
+// https://github.com/watermill-inbox/inbox/blob/main/docs/renaming.md#changing-the-identity
 //
 // An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it
 // is a JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
@@ -32,11 +34,12 @@ func JSON(name string, nested ...string) func(*message.Message) string {
 	return func(msg *message.Message) string { return producer.Field(msg.Payload, path...) }
 }
 
-// Known returns the id that inbox.WithKnownProducers finds. Use it instead of that option to try your own extractor
-// first. CloudEvents ids are unique only within their source, so combine it with [KnownSource].
+// Known returns the id that inbox.WithKnownProducers finds, or "" for other messages, such as Watermill's. Prefer that
+// option, which also finds the source within which a CloudEvent's id is unique.
 func Known(msg *message.Message) string { return producer.Find(msg.Metadata, msg.Payload).ID }
 
 // KnownSource returns the source of a CloudEvent in binary or structured mode, and otherwise the subscribed topic.
+// Unlike the default, it ignores the metadata "event_source".
 func KnownSource(msg *message.Message) string {
 	return cmp.Or(producer.Find(msg.Metadata, msg.Payload).Source, message.SubscribeTopicFromCtx(msg.Context()))
 }

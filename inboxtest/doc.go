@@ -14,11 +14,9 @@
 //		inboxtest.RequireOnce(t, env, charge, msg, inboxtest.Count(t, `SELECT count(*) FROM charges`))
 //	}
 //
-// [RequireOnce] runs the handler in a router, behind the inbox's middleware. It makes the handler fail and panic after
-// its work, makes each of its statements fail, cancels its context, and makes the commit fail, conflict with another
-// transaction, or succeed with its response lost. It also fails to publish the returned messages, and delivers
-// duplicates, both sequentially and concurrently. Unless the effect occurs exactly once, the test fails and explains
-// the most likely mistake.
+// [RequireOnce] runs the handler in a router, behind the inbox's middleware. It makes the handler, its statements, the
+// commit and the publishing fail, and delivers duplicates. Unless the effect occurs exactly once, the test fails and
+// explains the most likely mistake.
 //
 // # The effect
 //
@@ -40,12 +38,11 @@
 //
 // # Limits
 //
-// The package cannot observe calls to other services, emails or files. These effects repeat with each attempt, so move
-// them out of the handler or pass an idempotency key. It also cannot observe writes by goroutines that outlive the
-// handler.
+// The package cannot observe calls to other services, emails or files. These effects repeat with each attempt. It also
+// cannot observe writes by goroutines that outlive the handler.
 //
-// A handler behind [inbox.Inbox.Subscriber] without the middleware must call [inbox.InTx] as its last step. The package
-// does not check this.
+// A handler behind [inbox.Inbox.Subscriber] without the middleware must write only in [inbox.InTx], as its last step.
+// The package does not check this.
 //
 // Build repositories and prepare statements on env.Inbox.DB(), and build buses on env.Inbox.Publisher. The inbox of an
 // [Env] has a pool of its own, so its transactions refuse statements that were prepared on env.DB.

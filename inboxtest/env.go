@@ -29,7 +29,7 @@ type Env struct {
 }
 
 // New returns an inbox on an SQLite database in a temporary file. Pass the options that determine how events are
-// identified, and [inbox.WithOutbox] if you use it.
+// identified.
 func New(t testing.TB, opts ...inbox.Option) *Env {
 	t.Helper()
 

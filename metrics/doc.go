@@ -4,7 +4,7 @@
 //	m, err := metrics.New(prometheus.DefaultRegisterer)
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(m.Hooks()))
 //	m.Watch(ib)
-//	m.WatchSubscriber("billing", subscriber)
+//	m.WatchSubscriber("billing", subscriber) // presets only
 //
 // Watermill's own metrics (components/metrics) describe handlers, publishers and subscribers; this package describes
 // events. The consumer label is the router's handler name (handler_name in Watermill's metrics), unless

@@ -1,11 +1,11 @@
-// Package otelinbox traces events through an inbox with OpenTelemetry, and exports the same metrics as package metrics
-// does for Prometheus, except the duration of each consumer's handler, which the spans record.
+// Package otelinbox traces events through an inbox with OpenTelemetry, and exports the metrics of package metrics,
+// except inbox_handler_duration_seconds, inbox_subscriber_ready and inbox_scales_to_zero. The gauges need
+// [Telemetry.Watch].
 //
 //	t, err := otelinbox.New()
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(t.Hooks()))
-//	router.AddMiddleware(t.Middleware, ib.Middleware)
-//	publisher = t.Publisher(publisher)
-//	subscriber = t.Subscriber(subscriber) // the broker's, before ib.Subscriber gets it
+//	router.AddMiddleware(poisonQueue, retry.Middleware, t.Middleware, ib.Middleware, timeout)
+//	events, err := ib.Publisher("events", t.Publisher(publisher))
 //
 // The producer's trace context travels in the message's metadata, by default as W3C's traceparent. Stored messages keep
 // it, so all attempts at a message are in the same trace:

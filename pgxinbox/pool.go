@@ -16,8 +16,8 @@ import (
 
 // Pool is the equivalent of [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as
 // sqlc's DBTX. With the context of a handler, its statements run in the event's transaction and Begin sets a savepoint.
-// With any other context, it delegates to the underlying pool. The rules of [inbox.Inbox.DB] apply, and a handler may
-// use both. It is safe for concurrent use.
+// Under [inbox.Inbox.Subscriber] alone, that holds only within [inbox.InTx]. Otherwise it delegates to the underlying
+// pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is safe for concurrent use.
 //
 // In a handler, the results of SendBatch are buffered, and the Conn method of rows and transactions returns nil. The
 // following return errors there: a batch with BeginTx, the options BeginQuery and CommitQuery, large objects, and a

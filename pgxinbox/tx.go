@@ -27,9 +27,8 @@ import (
 // not use the [sql.Tx], which would wait for the copy to finish. Large objects are not supported: their methods return
 // [pgx.ErrTxClosed].
 //
-// TxFromContext returns false if ctx does not belong to a handler, if the handler has returned, or if the inbox does
-// not use the pgx driver. The returned transaction is never nil: in these cases, and after the handler returns, its
-// methods return an error that names the cause.
+// TxFromContext returns false if [inbox.TxFromContext] does, or if the inbox does not use the pgx driver. The returned
+// transaction is never nil: in these cases, and after the handler returns, its methods return an error.
 func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
 	s := &scope{ctx: ctx}
 	conn, err := onConn(s, func(conn *pgx.Conn) (*pgx.Conn, error) { return conn, nil })
