@@ -101,7 +101,7 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 }
 
 // InTx runs fn in a transaction that is committed together with the record of the event. A handler that calls it once,
-// as its last step, works the same in both modes.
+// as its last step, works the same under [Inbox.Middleware] and under [Inbox.Subscriber].
 //
 // Under [Inbox.Middleware], fn runs in the middleware's transaction, in a savepoint. If fn returns an error or panics,
 // only its own writes are rolled back. The handler can continue, or return the error to undo everything. However, a
@@ -114,10 +114,10 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // processed, InTx returns nil without calling fn. If the worker has lost the message, it returns [ErrLeaseLost]. As
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
-// Calls may be nested. In an open transaction, the calls of several goroutines take turns. If a turn takes more than a
-// second, the handler is repeated with turns of up to 30 s; a longer turn fails the attempt. So fn must not wait for
-// another goroutine's InTx. Cancelling ctx does not end the transaction. InTx returns an error if fn is nil or ctx does
-// not belong to an inbox's handler.
+// Calls may be nested. In an open transaction, the calls of several goroutines run one at a time. If fn sends no
+// statement for a second while another call waits, the inbox may repeat the handler, and then allows pauses of up to
+// 30 s; a longer pause can fail the attempt. So fn must not wait for another goroutine's InTx. Cancelling ctx does not
+// end the transaction. InTx returns an error if fn is nil or ctx does not belong to an inbox's handler.
 func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	if fn == nil {
 		return errors.New("inbox: InTx: function is nil")
@@ -192,15 +192,15 @@ func openTx(ctx context.Context) *process.Member {
 // and that commit repeats the call, so still pass an idempotency key (see [KeyOf]). If several steps call one
 // service, append the step's name to the key.
 //
-// step names the call. It must be printable, at most 255 bytes long, and unique within an attempt. Watermill's Retry
-// reuses the name within an attempt, so rely on the subscriber's retries instead. Results are deleted with their
-// event's record, or after [WithRetention] if the event was never recorded.
+// step names the call. It must be printable, at most 255 bytes long, and unique within an attempt. Under
+// [Inbox.Subscriber], Watermill's Retry repeats the handler within one attempt, and Once then refuses the name, so skip
+// Retry there. Results are deleted with their event's record, or after [WithRetention] if the event was never recorded.
 //
 // Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the
 // transaction of [Inbox.Middleware], but the transaction stays open during the call, and each running handler needs a
 // second connection. In a transaction, Once returns an error without calling fn if no connection is available or the
-// database is SQLite. It also does so if reading the saved results takes more than 10 seconds. If saving takes that
-// long, Once logs an error and returns the result, and the inbox saves the result if the transaction rolls back.
+// database is SQLite. It also returns an error if reading the saved results takes more than 10 seconds. If saving takes
+// that long, Once logs an error and returns the result, and the inbox saves the result if the transaction rolls back.
 //
 // With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event
 // makes the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and
@@ -351,9 +351,10 @@ func withRunningWatchdog(
 
 // DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin
 // without a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a
-// context derived from it, to ExecContext, QueryContext and BeginTx. A write that lacks it on the handler's goroutine
-// logs one error with its file and line, and so does a read after the handler's first write. Such a statement fails the
-// attempt if it waits for the handler's own locks. The module inboxtest finds such writes in tests.
+// context derived from it, to ExecContext, QueryContext and BeginTx. If the handler's goroutine writes without that
+// context, the inbox logs one error with the file and line. It also logs such a read after the handler's first write.
+// Such a statement fails the attempt if it waits for the handler's own locks. The module inboxtest finds such writes in
+// tests.
 //
 //	repo := NewRepository(ib.DB())
 //
@@ -369,11 +370,12 @@ func withRunningWatchdog(
 // handler of stored messages without [Inbox.Middleware] has no transaction before InTx: its statements use the pool,
 // and a write logs one warning.
 //
-// A [sql.Conn] is one session: once it has joined a handler, so do its statements without a handler's context.
-// In a handler, replace [sql.Conn.Raw] with [Raw], because writes on the pool repeat with each attempt.
+// A [sql.Conn] is one session: once a statement has joined a handler's transaction, its later statements join it too,
+// whatever their context. In a handler, replace [sql.Conn.Raw] with [Raw], because writes on the pool repeat with each
+// attempt.
 //
 // Use the pool itself for Stats and connection limits. SetMaxOpenConns on the returned database logs an error, and
-// limits the pool instead unless that has its own limit. Close closes only the returned database and ends its
+// applies the limit to the pool, unless the pool already has one. Close closes only the returned database and ends its
 // goroutine; the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent
 // use.
 func (ib *Inbox) DB() *sql.DB { return ib.joined() }

@@ -86,7 +86,7 @@ const (
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
 // modules, or if it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or
 // [Inbox.Subscriber]. Other subscribers count as ready. Under [Inbox.Middleware] alone and without [Inbox.Plugin], they
-// do so even after their router has ended.
+// count as ready even after their router has ended.
 func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, error) {
 	if tolerance < 0 {
 		return Health{}, fmt.Errorf("inbox: Health: the tolerance %s is negative", tolerance)

@@ -145,8 +145,8 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 // Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
 // calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
 // messages are still stored and acked; later messages overtake them only if they have no ordering key. Pause has no
-// effect on handlers that use [Inbox.Middleware] without an [Inbox.Subscriber]. If the heartbeats show that all live
-// processes of the consumer do so, Pause returns [ErrNotPausable].
+// effect on handlers that use [Inbox.Middleware] without an [Inbox.Subscriber]. If the heartbeats show that the
+// consumer runs that way in all live processes, Pause returns [ErrNotPausable].
 //
 // The consumer need not exist yet. Pause is idempotent.
 func (ib *Inbox) Pause(ctx context.Context, consumer string) error {

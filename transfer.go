@@ -20,7 +20,7 @@ import (
 // Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used
 // only with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or
 // [ErrNoEventID], and an error from events also stops it. Import logs an error for each mismatch or doubt that
-// [Inbox.CheckImport] would find; call that first to import nothing in such a case.
+// [Inbox.CheckImport] would find, but still imports the events, so call CheckImport first.
 //
 // Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated
 // after an error. If events reads from the same database, the pool needs a second connection, and SQLite needs WAL
@@ -188,8 +188,8 @@ func (c *config) asDelivered(ev Event) Event {
 // and skips events that the destination already has. If progress is not nil, it is called with the number of events
 // copied so far.
 //
-// Outputs that wait to be published also wait in the destination, whose [Inbox.Run] sends them. It repeats the messages
-// that the source has published after they were copied, with the same UUIDs.
+// Outputs that wait to be published also wait in the destination, whose [Inbox.Run] sends them. If the source also
+// publishes them after the copy, they go out twice, with the same UUIDs.
 //
 // Both inboxes must be migrated (see [Inbox.Migrate]), and the destination must have no unfinished events.
 func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(events int64)) error {
