@@ -25,7 +25,7 @@ type audit struct {
 
 // newAudit returns the zero value unless the subscriber is a preset.
 func (c *consumer) newAudit() audit {
-	if c.durable == nil {
+	if !c.isPreset() {
 		return audit{}
 	}
 

@@ -49,7 +49,7 @@ func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, at
 		}
 
 		// A takeover replaces a preset's consumer, which is missing meanwhile.
-		beingReplaced := s.durable != nil && errors.Is(err, nats.ErrConsumerNotFound)
+		beingReplaced := s.isPreset() && errors.Is(err, nats.ErrConsumerNotFound)
 
 		switch {
 		case !isUnavailable(err) && !beingReplaced:

@@ -142,7 +142,7 @@ func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.
 
 	switch {
 	case errors.Is(err, nats.ErrNoStreamResponse): // no stream has answered, so create the stream below
-	case unacknowledged && conn.IsConnected() && denialOf(conn, `"`+msg.Subject) == nil:
+	case unacknowledged && conn.IsConnected() && !isDenied(conn, msg.Subject):
 		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens.
 		if _, lookupErr := js.StreamNameBySubject(msg.Subject); !errors.Is(lookupErr, nats.ErrNoMatchingStream) {
 			return nil, err // the stream may have stored the message
@@ -157,6 +157,10 @@ func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.
 
 	return js.PublishMsg(msg)
 }
+
+// isDenied reports whether the server's last error denies access to exactly this subject. The error quotes the subject,
+// so the opening quote excludes longer subjects with the same end.
+func isDenied(conn *nats.Conn, subject string) bool { return denialOf(conn, `"`+subject) != nil }
 
 // Close closes the connection. Publish calls that are still waiting return an error.
 func (p *Publisher) Close() error {

@@ -27,8 +27,9 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 		return own, nil
 	case former == nil:
 		return s.findWithoutDurable(stream, topic, own)
-	case isPush(former) && readsTopic(former.Config, stream, topic): // prefer former, unless unused and behind own
-		if own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former) {
+	case isPush(former) && readsTopic(former.Config, stream, topic):
+		superseded := own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former)
+		if superseded {
 			return own, nil
 		}
 

@@ -20,8 +20,8 @@ const pullPatience = 15 * time.Second
 //
 // It returns false if the preset should subscribe as usual.
 func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) {
-	waited := c.waiting
-	c.waiting = false
+	waited := c.awaitsTurn
+	c.awaitsTurn = false
 
 	if isPush(info) {
 		contested := waited || info.PushBound || strings.HasSuffix(info.Config.DeliverSubject, successorSuffix)
@@ -43,7 +43,7 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 		return false, nil
 	}
 
-	c.waiting = err != nil
+	c.awaitsTurn = err != nil
 	if !errors.Is(err, errContested) {
 		return true, err
 	}
@@ -97,7 +97,7 @@ func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
 
 	own := holder{subject: c.conn.NewInbox() + successorSuffix}
 
-	err := c.occupy(info, own, "", func(msg *nats.Msg, _ uint64) { c.receive(msg) })
+	err := c.occupy(info, own, noQueueGroup, func(msg *nats.Msg, _ uint64) { c.receive(msg) })
 	if err == nil {
 		c.accepted.Config.DeliverSubject = c.sub.Subject
 	}
