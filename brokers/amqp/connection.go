@@ -100,7 +100,7 @@ func (c *connection) currentOrDialing() (*amqp.Connection, *dialing) {
 	return nil, c.dialing
 }
 
-// dial tries each node once.
+// dial tries the nodes in turn, from the index next, until one accepts. It leaves the result in round.
 func (c *connection) dial(round *dialing, next int) {
 	defer close(round.done)
 
@@ -181,8 +181,8 @@ func (c *connection) inspect(ctx context.Context, name string) (state amqp.Queue
 	return state, err
 }
 
-// hasCode reports whether the server has refused a request on a channel with this reply code. The client uses the same
-// codes when it cannot log in.
+// hasCode reports whether the server has refused a request on a channel with this reply code. It checks the error's
+// origin, because the client makes up errors with the same codes when it cannot log in.
 func hasCode(err error, code int) bool {
 	var refusal *amqp.Error
 
@@ -190,7 +190,8 @@ func hasCode(err error, code int) bool {
 }
 
 // isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with
-// each attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command.
+// each attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command, so
+// every error of the client counts, except AccessRefused, which stands for a failed login.
 func isNetworkFailure(err error) bool {
 	var failure *amqp.Error
 	if errors.As(err, &failure) {

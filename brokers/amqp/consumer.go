@@ -177,8 +177,8 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	return l, nil
 }
 
-// logOtherConsumers logs that the queue has other consumers. That is not an error: the server reports only their
-// number, and instances of one service share a queue on purpose.
+// logOtherConsumers logs a message if the queue has other consumers. That is not an error: the server reports only
+// their number, and instances of one service share a queue on purpose.
 func (c *consumer) logOtherConsumers(ctx context.Context) {
 	declared, err := c.connection.inspect(ctx, c.params.QueueName)
 	if err != nil { // the user may lack the permission
@@ -230,7 +230,7 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 
 		c.health.Lost(err)
 
-		// health logs only once a minute, which would hide a new reason that needs an operator.
+		// health.Lost logs only once a minute, so log a new reason here at once: it may need an operator.
 		if !isNetworkFailure(err) && err.Error() != logged {
 			logged = err.Error()
 			bridge.LogError(c.logger, "rabbitmq-consume-failed", err, c.fields)
@@ -240,7 +240,8 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 	return link{}, false
 }
 
-// consume feeds the window from a channel until the channel is lost or the Subscribe ends.
+// consume passes a channel's deliveries to the subscription until the channel is lost, the server cancels the consumer,
+// or the Subscribe ends.
 func (c *consumer) consume(ctx context.Context, l link) {
 	src := c.subscription.Open(prefetch.SourceOptions{})[0]
 
@@ -290,7 +291,7 @@ func (c *consumer) watch(ctx context.Context, l link) {
 				c.health.Regained()
 			}
 		case err := <-l.lost:
-			if err != nil { // nil if the channel is closed from here
+			if err != nil { // nil if this process has closed the channel
 				c.health.Lost(fmt.Errorf("the channel was closed: %w", err))
 			}
 
@@ -299,8 +300,8 @@ func (c *consumer) watch(ctx context.Context, l link) {
 	}
 }
 
-// feed moves deliveries into the window. It returns true if the Subscribe ends, and false if the channel is lost or the
-// server cancels the consumer.
+// feed moves deliveries into the window, the subscription's set of unfinished messages. It returns true if the
+// Subscribe ends, and false if the channel is lost or the server cancels the consumer.
 func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool {
 	for ctx.Err() == nil {
 		select {

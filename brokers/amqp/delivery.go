@@ -14,7 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// delivery is a message in the window. It is acked on the channel that delivered it.
+// delivery is an unfinished message of a subscription. It is acked on the channel that delivered it.
 type delivery struct {
 	*consumer
 	delivered amqp.Delivery
@@ -80,10 +80,11 @@ func (d *delivery) Nack() time.Duration {
 		d.logFailure("reject", d.delivered.Reject(true))
 	}
 
-	return 0
+	return 0 // the server redelivers the message without a delay
 }
 
-// Return always requeues, even with NoRequeueOnNack, since no handler has failed.
+// Return requeues the message, even with NoRequeueOnNack, since no handler has failed. For an ordered consumer, it
+// leaves that to the closing of the channel.
 func (d *delivery) Return() {
 	if !d.closeRequeues.Load() {
 		d.logFailure("return", d.delivered.Nack(false, true))

@@ -82,7 +82,7 @@ func (m Marshaler) Unmarshal(delivery amqp.Delivery) (*message.Message, error) {
 		metadata[MetadataUserID] = delivery.UserId
 	}
 
-	if uuid == "" {
+	if uuid == "" { // the message is not from Watermill's publisher
 		uuid = delivery.MessageId
 		addProperties(metadata, delivery)
 	}

@@ -21,7 +21,7 @@ const (
 	publishChannels = 64
 	// confirmBatch is the number of messages that are sent before waiting for their confirmations.
 	confirmBatch = 64
-	// confirmTimeout bounds that wait. RabbitMQ stops reading from publishers during a memory or disk alarm.
+	// confirmTimeout limits the time for a batch. RabbitMQ stops reading from publishers during a memory or disk alarm.
 	confirmTimeout = 30 * time.Second
 )
 
@@ -112,7 +112,7 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 		p.declared.Delete(topic)
 	}
 
-	if err != nil && c.channel != nil { // messages that the server returns late must not fail the next batch
+	if err != nil && c.channel != nil { // a message that the server returns late would fail the next batch
 		_ = c.channel.Close()
 	}
 
@@ -142,7 +142,7 @@ func (p *Publisher) prepare(c *publishChannel, conn *amqp.Connection, topic stri
 
 	p.declared.Store(topic, nil)
 
-	return c.open(conn) // a refusal has closed the channel
+	return c.open(conn) // opens the channel again if a refused declaration has closed it
 }
 
 // Close closes the connection. Publish calls that are still waiting return an error.

@@ -18,7 +18,7 @@ const (
 
 	// defaultLimit is the delivery limit of a quorum queue since RabbitMQ 4.
 	defaultLimit = 20
-	// unreachableLimit replaces defaultLimit. Only RabbitMQ 4 understands -1 as "no limit".
+	// unreachableLimit is the limit of the preset's queue. It is not -1, which only RabbitMQ 4 takes as "no limit".
 	unreachableLimit = math.MaxInt32
 	noLimit          = -1
 )
@@ -58,7 +58,8 @@ func (q queue) has(argument string) bool { return q.arguments[argument] != nil }
 func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 	const mostProperties = 32
 
-	// The server refuses arguments that the declared type does not support, before it compares the types.
+	// The server refuses arguments that the declared type does not support, before it compares the types. So if the
+	// wanted queue leads to no result, start again from a classic queue without other arguments.
 	classic := queue{durable: true, arguments: amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeClassic}}
 
 	var firstRefusal error
@@ -93,7 +94,7 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 	return queue{}, nil
 }
 
-// with returns a copy of the queue that has the current value of a property.
+// with returns a copy of the queue in which the differing property has the server's value.
 func (q queue) with(d difference) queue {
 	q.arguments = maps.Clone(q.arguments)
 
@@ -108,7 +109,7 @@ func (q queue) with(d difference) queue {
 			q.arguments[amqp.QueueTypeArg] = amqp.QueueTypeClassic
 		}
 
-		delete(q.arguments, deliveryLimitArg)
+		delete(q.arguments, deliveryLimitArg) // only a quorum queue accepts this argument
 	case d.current == nil:
 		delete(q.arguments, d.property)
 	default:
@@ -184,6 +185,7 @@ func (q queue) deliveryLimit() (limit int, known bool) {
 }
 
 // dropsAfter returns the number of redeliveries after which the server may drop a message without a trace, or noLimit.
+// A queue with a dead-letter exchange keeps a trace, so its result is noLimit.
 func (q queue) dropsAfter(serverHasDefaultLimit bool) int {
 	limit, known := q.deliveryLimit()
 	declaredUnlimited := known && (limit < 0 || limit >= unreachableLimit)

@@ -9,9 +9,9 @@ import (
 const (
 	deliveryCountHeader = "x-delivery-count"
 	// retainTimeout is how long a failing message is retained (retried in this process) if the configuration has no
-	// delivery limit. The queue may still have one, from a policy or by default. After consumer_timeout, 30 minutes by
-	// default, the server would count a delivery for every message that waits behind the failing one, and would finally
-	// drop them all.
+	// delivery limit. The queue may still have a limit, from a policy or by default, so the message must be requeued
+	// before consumer_timeout, 30 minutes by default. At each such timeout, the server would count a delivery for every
+	// message that waits behind the failing message, and would finally drop them all.
 	retainTimeout = 25 * time.Minute
 )
 
@@ -69,7 +69,8 @@ func (d *delivery) exhausted() bool {
 	return d.failedLocally() && limited && d.deliveryCount() > limit
 }
 
-// nackMayDrop reports whether a nack uses up the delivery limit of a queue that a preset has not created.
+// nackMayDrop reports whether the server may drop the message after this nack, because its delivery limit is used up.
+// Only a preset knows the queue's properties, so the result is false for other subscribers.
 func (d *delivery) nackMayDrop() bool {
 	if !d.isPreset() {
 		return false
@@ -86,6 +87,8 @@ func (d *delivery) nackMayDrop() bool {
 	return d.exhausted() || countedByServer == limit
 }
 
+// retainTimedOut reports whether local retries have outlasted retainTimeout, which applies only if the delivery limit
+// is unknown.
 func (d *delivery) retainTimedOut() bool {
 	_, known := d.deliveryLimit()
 

@@ -71,9 +71,11 @@ func NewSubscriber(
 		}
 	}
 
+	// This configuration asks for the order of the whole queue. A failing message keeps its place only if it is retried
+	// in this process, which needs an ordering key (see delivery.retain). So all messages get the same key.
 	singleActive, _ := config.Queue.Arguments[amqp.SingleActiveConsumerArg].(bool)
 	if singleActive && set.Prefetch == 1 && set.OrderingKey == nil {
-		set.OrderingKey = func(*message.Message) string { return "all" } // so that a failing message is retained
+		set.OrderingKey = func(*message.Message) string { return "all" }
 	}
 
 	conn, err := newConnection(config.Connection, set, logger)

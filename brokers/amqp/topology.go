@@ -39,8 +39,8 @@ type topology struct {
 	mu                  sync.Mutex // held during requests; guards what follows
 	queue               queue      // the last known properties, with which a deleted queue is created again
 	ensured             bool       // ensure has succeeded before, so a part that is missing now was deleted
-	weaknesses, logged  string
-	mayInspect, mayBind bool // the server logs each refusal, so periodic checks do not repeat refused requests
+	weaknesses, logged  string     // the weaknesses that ensure has last found, and that logWeaknesses has last logged
+	mayInspect, mayBind bool       // false after a refusal; watch does not repeat it, since the server logs each one
 	checkInterval       time.Duration
 }
 
@@ -98,7 +98,8 @@ func (t *topology) ensure(ctx context.Context) error {
 	return nil
 }
 
-// restoreExchange creates the exchange if it is missing.
+// restoreExchange creates the exchange if it is missing. If the user may not look the exchange up, it clears mayInspect
+// and returns nil.
 func (t *topology) restoreExchange(ctx context.Context) error {
 	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
 		return channel.ExchangeDeclarePassive(t.exchangeName, amqp.ExchangeFanout, true, false, false, false, nil)
@@ -163,7 +164,7 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 		return queue{}, nil, err
 	}
 
-	if !t.mayBind {
+	if !t.mayBind { // the server has just refused the binding
 		refusal := fmt.Sprintf("the user may not bind it to exchange %q, "+
 			"so it gets no messages unless an administrator has bound it",
 			t.exchangeName)
@@ -177,7 +178,8 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 	return found, weaknesses, nil
 }
 
-// bind binds the queue if the user may do so. The server does not tell whether the binding existed.
+// bind binds the queue. If the user may not do so, it clears mayBind and returns nil. The server does not tell whether
+// the binding existed.
 func (t *topology) bind(ctx context.Context) error {
 	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
 		return channel.QueueBind(t.queueName, "", t.exchangeName, false, nil)

@@ -19,8 +19,9 @@ var (
 	errClosing = errors.New("kafka: the subscriber is closing")
 )
 
-// pauseAfter is how long a partition must find no room in the window before it is paused. Until then, records wait in
-// sarama's buffers: if all partitions of a client are paused, it takes 100 ms to notice that one is resumed.
+// pauseAfter is how long a partition must find no room in the window (the subscription's unfinished messages) before it
+// is paused. Until then, records wait in sarama's buffers. Pausing at once would be slow: if all partitions of a client
+// are paused, sarama takes 100 ms to notice that one is resumed.
 const pauseAfter = 250 * time.Millisecond
 
 // assignment has this member's partitions during one session of the consumer group. sarama calls Setup, then
@@ -51,7 +52,7 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	a.reserved = a.openSources(session, partitions...)
 
 	a.marked = make(chan struct{}, 1)
-	// Commit immediately, as Watermill's subscriber does.
+	// Without AutoCommit, commit each marked offset immediately, as Watermill's subscriber does.
 	if !a.config.OverwriteSaramaConfig.Consumer.Offsets.AutoCommit.Enable {
 		a.committed.Go(func() {
 			for range a.marked {
@@ -76,6 +77,8 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	a.background.Go(func() { a.watch(session) })
 
 	a.offsets, err = a.loadOffsets(session, partitions...)
+
+	// Keep the old stamp after a failure, so that the next session still notices a recreated topic and rewinds it.
 	if a.stamp != "" && (err == nil || errors.Is(err, errRecreated)) {
 		a.lastStamp = a.stamp
 	}
@@ -87,7 +90,8 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	return err
 }
 
-// loadOffsets returns the group's offsets before these partitions are read, or errRecreated.
+// loadOffsets returns the group's offsets before these partitions are read. If the topic was recreated, it rewinds the
+// partitions and returns errRecreated.
 func (a *assignment) loadOffsets(session sarama.ConsumerGroupSession, partitions ...int32) (groupOffsets, error) {
 	if len(partitions) == 0 {
 		return groupOffsets{}, nil
@@ -257,7 +261,9 @@ func (a *assignment) feed(
 				continue
 			}
 
-			if mustReset { // marks only raise the group's offset, and an offset that is out of range may be higher
+			// Move the group's offset to the first record. An offset that is out of range may be higher than that, and
+			// MarkOffset would never lower it.
+			if mustReset {
 				session.ResetOffset(a.topic, record.Partition, record.Offset, string(a.stamp))
 
 				mustReset = false
@@ -280,8 +286,9 @@ func (a *assignment) feed(
 }
 
 // commitNewestOffset makes a group without a valid offset begin with the next published record, and returns that
-// record's offset. sarama may begin with an older record, and does not say which. The offset is committed before any
-// delivery. Otherwise the partition's next owner would start at a newer offset, and skip records that nobody has acked.
+// record's offset. sarama may begin with an older record, and does not say which, so feed skips the older records. The
+// offset is committed before any delivery. Otherwise the partition's next owner would start at a newer offset, and skip
+// records that nobody has acked.
 func (a *assignment) commitNewestOffset(
 	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
 ) (first int64) {

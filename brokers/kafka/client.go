@@ -22,7 +22,10 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	}
 
 	own := *config
-	if own.ApiVersionsRequest { // without it, even a healthy broker may take long to answer the first request
+
+	// The guard expects a quick first answer. Without ApiVersionsRequest, the first request may be one that takes long
+	// even on a healthy broker.
+	if own.ApiVersionsRequest {
 		own.Net.Proxy.Enable = true
 		own.Net.Proxy.Dialer = &handshakeGuard{dial: dial, timeout: max(config.Net.DialTimeout, minHandshakeTimeout)}
 	}
@@ -30,8 +33,8 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	return sarama.NewClient(addrs, &own)
 }
 
-// tolerant is a client for a consumer group. With sarama's own client, a partition without a leader would stop all
-// other partitions.
+// tolerant is a client for a consumer group that tolerates a partition without a leader. With sarama's own client, such
+// a partition would stop all other partitions.
 type tolerant struct{ sarama.Client }
 
 func (t tolerant) RefreshMetadata(topics ...string) error {
@@ -42,8 +45,8 @@ func (t tolerant) RefreshMetadata(topics ...string) error {
 	return nil
 }
 
-// PartitionNotReadable is called every 5 s until the partition has a leader. sarama's client would answer from metadata
-// that is up to 10 minutes old.
+// PartitionNotReadable is called every 5 s until the partition has a leader. It refreshes the metadata, because
+// sarama's client would answer from metadata that is up to 10 minutes old.
 func (t tolerant) PartitionNotReadable(topic string, partition int32) bool {
 	if !t.Client.PartitionNotReadable(topic, partition) {
 		return false

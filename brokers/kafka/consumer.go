@@ -28,7 +28,7 @@ type consumer struct {
 
 	health     *health.Subscription
 	errorKinds errorKinds
-	refusal    atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
+	refusal    atomic.Pointer[error] // the latest denial of access, which sarama keeps retrying; fetchState reports it
 	lastStamp  topicStamp            // the previous session's stamp; only the goroutine of run uses it
 }
 
@@ -122,7 +122,8 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 	for ctx.Err() == nil {
 		err := c.runSession(ctx, client, group, &background)
 
-		// sarama gives up joining if other members interrupt it a few times in a row, as in a deployment.
+		// sarama gives up joining with ErrRebalanceInProgress if other members interrupt it a few times in a row, as in
+		// a deployment. That is no outage, so join again.
 		if err == nil || errors.Is(err, sarama.ErrRebalanceInProgress) {
 			continue
 		}

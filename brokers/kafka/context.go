@@ -11,7 +11,8 @@ import (
 )
 
 // Watermill's package has functions that read a record's coordinates from the context of a message, but does not export
-// the context keys. Handlers use these functions, so we find out the keys by calling them.
+// the context keys. Handlers use these functions, so keyOf finds the keys by calling each function with a context that
+// records the key.
 var (
 	partitionKey = keyOf(wmkafka.MessagePartitionFromCtx)
 	offsetKey    = keyOf(wmkafka.MessagePartitionOffsetFromCtx)

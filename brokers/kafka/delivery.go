@@ -10,8 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
-// delivery is a record in the window. Its Ack, Nack and Return do nothing: Kafka learns of finished records only from
-// the committed offset, and cannot take a record back.
+// delivery is an unfinished record of a subscription. Its Ack, Nack and Return do nothing: Kafka learns of finished
+// records only from the committed offset, and cannot take a record back.
 type delivery struct {
 	*consumer
 	record *sarama.ConsumerMessage

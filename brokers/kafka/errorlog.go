@@ -29,7 +29,7 @@ func (k *errorKinds) due(err error, now time.Time) bool {
 // commits that Kafka refuses during a rebalance: at worst, their records are delivered again.
 func (c *consumer) logClientError(err error) {
 	if isPermanent(err) {
-		c.refusal.Store(&err)
+		c.refusal.Store(&err) // for the next health check; see fetchState
 	}
 
 	rebalancing := isAny(err, sarama.ErrRebalanceInProgress, sarama.ErrIllegalGeneration)

@@ -114,8 +114,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// ensureTopic sends no request for a topic in the client's cache. Other lookup errors are left to the producer, which
-// retries them.
+// ensureTopic creates a missing topic, unless the topic has existed before: a deleted topic is an error. It sends no
+// request for a topic in the client's cache. Other lookup errors are left to the producer, which retries them.
 func (p *Publisher) ensureTopic(topic string) error {
 	_, err := p.client.Partitions(topic)
 	_, existed := p.existed.Load(topic)

@@ -21,8 +21,8 @@ var errRecreated = errors.New("kafka: the topic was deleted and created again")
 // tell that the offset is wrong, even after a crash.
 type topicStamp string
 
-// replaces reports whether committed belongs to another incarnation of this topic. Offsets that a mirroring tool has
-// translated from another cluster or topic are valid.
+// replaces reports whether committed belongs to another incarnation of this topic. It is false for the stamp of another
+// cluster or topic, because offsets that a mirroring tool has translated from there are valid.
 func (s topicStamp) replaces(committed topicStamp) bool {
 	name, _, stamped := strings.Cut(string(s), "#")
 
@@ -37,6 +37,7 @@ func newStamp(clusterID *string, topic *sarama.TopicMetadata) topicStamp {
 	return topicStamp(fmt.Sprintf("%s/%s#%s", *clusterID, topic.Name, topic.Uuid))
 }
 
+// valid reports whether s has the form of a stamp. Other kinds of consumers commit other metadata, or none.
 func (s topicStamp) valid() bool { return strings.Contains(string(s), "#") }
 
 // rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's

@@ -8,10 +8,10 @@ import (
 
 // revocationWatcher gives each ConsumeClaim a session whose context ends when its partition is revoked.
 //
-// In a cooperative rebalance, sarama keeps the session and only closes the claim's channels. A partition with a full
-// window reads no records, so it would not notice that, and would block the group until the rebalance timeout. The
-// claim's error channel closes at the same time and can always be read. A tracer hides that channel, so this handler
-// must be the outermost.
+// In a cooperative rebalance, sarama keeps the session and only closes the claim's channels. While the prefetch is used
+// up, ConsumeClaim reads no records, so it would not notice that, and would block the group until the rebalance
+// timeout. The claim's error channel closes at the same time and can always be read. A tracer hides that channel, so
+// this handler must be the outermost.
 type revocationWatcher struct {
 	sarama.ConsumerGroupHandler
 	logError func(error)

@@ -75,10 +75,10 @@ func (a *assignment) resolveStartOffset(
 	switch {
 	case claim.InitialOffset() == sarama.OffsetNewest:
 		first = a.commitNewestOffset(session, claim)
-	case committed == nil && !a.isPreset():
+	case committed == nil && !a.isPreset(): // the user has configured OffsetOldest, and the group has no offset
 		return 0, nil
 	default:
-		if end > 0 {
+		if end > 0 { // otherwise the partition has never had a record, and its oldest offset is 0
 			var err error
 			first, err = a.client.GetOffset(a.topic, partition, sarama.OffsetOldest)
 			if err != nil {
@@ -98,7 +98,7 @@ func (a *assignment) resolveStartOffset(
 				"kafka_committed_offset": committed.Offset,
 				"skipped_offsets":        first - committed.Offset,
 			}))
-	case committed != nil:
+	case committed != nil: // the offset is out of range but not too old, so it is beyond the end
 		bridge.LogError(a.logger, "kafka-truncated-partition", errTruncated,
 			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
 	case first >= end: // no existing record will be read, so there is nothing to log

@@ -30,7 +30,7 @@ type Subscriber struct {
 	config   wmkafka.SubscriberConfig
 	settings settings
 	logger   watermill.LoggerAdapter
-	plain    *wmkafka.Subscriber // creates topics, and knows their newest offsets
+	plain    *wmkafka.Subscriber // Watermill's subscriber, only for creating topics and reading their newest offsets
 	lifetime *prefetch.Lifetime
 	durable  *preset.Consumer // set by NewDurableSubscriber
 	member   sync.Mutex       // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set

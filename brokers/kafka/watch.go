@@ -56,7 +56,7 @@ func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState
 }
 
 // watch reports the health of the subscription during a session. It ends the session when the topic has a new stamp,
-// and the next session rewinds the offsets.
+// which means that the topic was recreated (see topicStamp). The next session rewinds the offsets.
 func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 	ctx := session.Context()
 
@@ -80,7 +80,8 @@ func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 	}
 }
 
-// explainUnknownTopic names the cause of sarama's "unknown topic" for a preset, which has seen its topic in Subscribe.
+// explainUnknownTopic adds errDeleted to sarama's "unknown topic" for a preset. A preset has seen or created its topic
+// in Subscribe, so the topic must have been deleted since.
 func (c *consumer) explainUnknownTopic(err error) error {
 	if c.isPreset() && isUnknownTopic(err) {
 		return fmt.Errorf("%w: %w", errDeleted, err)

@@ -25,7 +25,7 @@ var errAllEnded = errors.New("all subscriptions have ended")
 // Monitor has the state of a subscriber's subscriptions. The zero value is ready to use, and safe for concurrent use.
 type Monitor struct {
 	mu            sync.Mutex
-	subscribed    bool            // Add was called
+	subscribed    bool            // Add was called at least once
 	subscriptions []*Subscription // running or aborted
 }
 
@@ -36,8 +36,8 @@ type Subscription struct {
 	logger  watermill.LoggerAdapter
 	fields  watermill.LogFields
 
-	failure          error // nil while the subscription can receive messages
-	failedAt, logged time.Time
+	failure          error     // nil while the subscription can receive messages
+	failedAt, logged time.Time // when the current failure began, and when it was last logged
 	ended            bool
 }
 

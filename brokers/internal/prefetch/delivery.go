@@ -27,8 +27,8 @@ type Delivery struct {
 	Redelivered bool
 	ID          uint64
 	// Retain is called after each nack of a message with an ordering key. If it returns true, the message is dispatched
-	// again from here instead of being given back. A message that was given back once is not retained again. Retain is
-	// called with the subscription locked, and must not block. It may be nil.
+	// again from memory instead of being given back. Retain is not called for a redelivery that its key has waited for.
+	// It is called with the subscription locked, and must not block. It may be nil.
 	Retain func() bool
 }
 
@@ -40,8 +40,8 @@ type BrokerMessage interface {
 	// Ack is called when the handler has acked.
 	Ack()
 	// Nack is called when the handler has nacked, after the pause or at the end of the source. It is not called if
-	// nacked messages are dispatched again from here ([Options].Resend). It returns how soon the broker will deliver
-	// the message again, or [NoRedelivery].
+	// the message is dispatched again from memory ([Options].Resend, [Delivery].Retain). It returns how soon the broker
+	// will deliver the message again, or [NoRedelivery].
 	Nack() time.Duration
 	// Return is called for a message that was neither acked nor nacked before its source ended.
 	Return()
@@ -65,10 +65,10 @@ type Entry struct {
 	err         error            // the error of Unmarshal
 	keyKnown    bool
 	state       state
-	ticket      *ordering.Ticket // set when the entry is released; ordering.Unordered without a key
+	ticket      *ordering.Ticket // set when keys releases the entry; ordering.Unordered without a key
 	cancel      context.CancelCauseFunc
 	failed      bool // true from a nack or an unmarshaling error until the end of the pause
-	interrupted bool // the source has ended its context, so a nack says nothing about the message
+	interrupted bool // the source has cancelled the message's context, so a nack says nothing about the message
 	cameBack    bool // it is the redelivery that its key was waiting for
 	pause       time.Duration
 	pauseTimer  *time.Timer
@@ -86,7 +86,7 @@ func (e *Entry) BrokerMessage() BrokerMessage { return e.delivery.BrokerMessage 
 // Return gives an entry that was never in the window back to the broker.
 func (e *Entry) Return() { e.delivery.Return() }
 
-// retained reports whether a nacked entry stays in the window; see [Delivery].Retain.
+// retained reports whether a nacked entry stays in the window. It calls [Delivery].Retain, which may count the failure.
 func (e *Entry) retained() bool {
 	return e.key != "" && !e.cameBack && e.delivery.Retain != nil && e.delivery.Retain()
 }

@@ -37,7 +37,7 @@ func (src *Source) Wait(why error, grace, timeout time.Duration) {
 	src.wait(why, grace, timeout, func() {})
 }
 
-// wait calls freed whenever a handler may have finished with a message.
+// wait implements Wait, and also calls freed whenever a handler may have finished with a message.
 func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 	src.Stop()
 
@@ -62,9 +62,9 @@ func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 
 // Drain ends the source, and returns how many messages still have a running handler.
 //
-// Messages are returned to the broker as soon as no handler has them; messages with an ordering key only when all
-// handlers have finished, since a handler could be working on the same key. Drain waits for handlers like
-// [Source.Wait]. Acks up to then reach the broker, and the other messages are returned. Later acks do nothing.
+// Drain waits for handlers like [Source.Wait], and their acks reach the broker meanwhile. A message without an ordering
+// key is returned to the broker as soon as no handler has it. A message with a key stays until the wait is over, since
+// a handler could be working on the same key. Drain then returns all remaining messages, and later acks do nothing.
 //
 // If the broker still delivers to this source, returned messages may come back to it.
 func (src *Source) Drain(why error, grace, timeout time.Duration) (abandoned int) {
@@ -103,6 +103,8 @@ func (src *Source) returnUnordered() {
 	returnAll(rest)
 }
 
+// end ends the source and cancels its running handlers. It returns the entries that can be given back to the broker,
+// and the number of these handlers.
 func (src *Source) end(why error) (rest []*Entry, abandoned int) {
 	src.s.mu.Lock()
 	defer src.s.mu.Unlock()
@@ -153,7 +155,8 @@ func (src *Source) removeEntries(which func(*Entry) bool) (taken []*Entry) {
 	return taken
 }
 
-// returnAll returns messages in the order of their delivery, for brokers that preserve it.
+// returnAll returns messages in the order of their delivery, for brokers that preserve it. It nacks the messages that
+// have failed.
 func returnAll(entries []*Entry) {
 	slices.SortFunc(entries, func(a, b *Entry) int { return cmp.Compare(a.number, b.number) })
 
@@ -166,5 +169,6 @@ func returnAll(entries []*Entry) {
 	}
 }
 
-// takenBack marks the cause, so that the inbox leaves the message to the broker instead of storing it.
+// takenBack adds ordering.ErrTakenBack to the cause of a cancellation, so that the inbox leaves the message to the
+// broker instead of storing it.
 func takenBack(why error) error { return fmt.Errorf("%w: %w", why, ordering.ErrTakenBack) }

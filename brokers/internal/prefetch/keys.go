@@ -19,7 +19,7 @@ type keys map[string]*keyQueue
 //	an entry is nacked                      nothing more is released until no entry is out
 type keyQueue struct {
 	entries  []*Entry         // in the order of arrival
-	released int              // how many entries the current line has released
+	released int              // how many entries, from the first, belong to the current line
 	last     *ordering.Ticket // the ticket of the last released entry; nil after a nack
 	inInbox  bool             // the inbox has the last released entry
 	awaited  *redelivery      // the redelivery that must arrive before any entry is released, or nil
@@ -83,7 +83,8 @@ func (k keys) releaseNext(key string, ticket *ordering.Ticket) *Entry {
 	return q.release()
 }
 
-// endLine is called when an entry was nacked and waits again. It returns the entry that this releases, if any.
+// endLine is called when an entry was nacked and waits again. It returns the entry that this releases, if any. An entry
+// without a key waits for no other, so it is itself released.
 func (k keys) endLine(e *Entry) *Entry {
 	q := k[e.key]
 	if q == nil {
@@ -142,7 +143,8 @@ func (k keys) stopAwaiting(key string, r *redelivery) *Entry {
 	return k.advance(key, q)
 }
 
-// advance begins a new line if no entry is out, and returns the entry that is released, if any.
+// advance begins a new line if no entry is out, and returns the entry that is released, if any. It forgets a key that
+// has no entries and awaits no redelivery.
 func (k keys) advance(key string, q *keyQueue) *Entry {
 	if len(q.entries) == 0 && q.awaited == nil {
 		delete(k, key)
@@ -168,7 +170,7 @@ func (q *keyQueue) release() *Entry {
 
 	if q.released == 0 {
 		q.last = ordering.Start(e.key) // a new line
-	} else if !q.inInbox || e.failed { // a failed entry pauses first, and so begins a line
+	} else if !q.inInbox || e.failed { // a failed entry must pause, so it waits to begin the next line
 		return nil
 	}
 

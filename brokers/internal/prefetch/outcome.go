@@ -49,19 +49,21 @@ func (s *Subscription) settle(e *Entry, tell func()) {
 	s.mu.Lock()
 }
 
-// nacked schedules another attempt. The attempt waits until no other message of the key is out, and then for the pause.
-// A message that the inbox has refused skips the pause.
+// nacked schedules another attempt. The attempt waits until the other dispatched messages of the key are acked or
+// nacked, and then for the pause.
 func (s *Subscription) nacked(e *Entry, pause time.Duration) {
 	if stall := s.queueAgain(e, pause); stall != nil {
 		advice.PrefetchStalled.Log(s.opts.Logger, stall, s.opts.Fields.Add(e.delivery.Fields()))
 	}
 }
 
+// queueAgain makes a nacked entry wait for its turn again. It returns the error of noteFailure, for the caller to log
+// without the lock.
 func (s *Subscription) queueAgain(e *Entry, pause time.Duration) (stall error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if e.state != running {
+	if e.state != running { // the source has ended, so the nack comes too late
 		return nil
 	}
 
@@ -70,6 +72,8 @@ func (s *Subscription) queueAgain(e *Entry, pause time.Duration) (stall error) {
 
 	e.state = waiting
 
+	// A nack is not the message's own failure if the inbox has refused the message because its predecessor failed, or
+	// if the source has interrupted the handler. Such a message skips the pause.
 	e.failed = !e.ticket.WasRefused() && !e.interrupted
 	e.pause = pause
 	if e.failed {
@@ -122,7 +126,8 @@ func (s *Subscription) afterPause(e *Entry) {
 	}
 }
 
-// overdue is called when a message has not come again in time: another consumer has it.
+// overdue lets a key continue when its awaited message has not come again in time. Another consumer probably has that
+// message.
 func (s *Subscription) overdue(key string, r *redelivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

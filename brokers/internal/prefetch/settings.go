@@ -64,7 +64,8 @@ func (s *Settings) SetOrderingKey(fn OrderingKey) error {
 	return nil
 }
 
-// Config has the options that all brokers share. C is the configuration of the broker's client.
+// Config adds the logger and the functions of WithClientConfig to the Settings. C is the configuration of the broker's
+// client.
 type Config[C any] struct {
 	Settings
 	Logger watermill.LoggerAdapter // nil: not set

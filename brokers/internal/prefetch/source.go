@@ -7,8 +7,8 @@ import (
 
 // SourceOptions are the options of a [Source].
 type SourceOptions struct {
-	// Mark is called with the offset up to which all messages are finished, when it has grown. It is called with the
-	// subscription locked, and must not block. It may be nil.
+	// Mark is called with the mark, the offset up to which all messages are finished, whenever that offset has grown.
+	// Mark is called with the subscription locked, and must not block. It may be nil.
 	Mark func(next int64)
 }
 
@@ -22,11 +22,11 @@ type Source struct {
 	idle    chan struct{} // closed when stopped and nothing is running
 	freed   chan struct{} // signals, once stopped, that an entry is done running
 	ended   chan struct{} // closed when the source has ended, and acks do nothing
-	room    chan struct{}
+	room    chan struct{} // see Room
 
 	// guarded by Subscription.mu
 	progress progress
-	arrivals uint64
+	arrivals uint64              // how many entries have been added; the next entry gets this number
 	running  int                 // entries that are running or settling
 	entries  map[*Entry]struct{} // in the window
 	stopping bool
@@ -58,6 +58,7 @@ func (s *Subscription) Open(opts ...SourceOptions) []*Source {
 	return opened
 }
 
+// resize divides the window among the current sources, and wakes the sources that wait for room.
 func (s *Subscription) resize() {
 	used := make([]int, 0, len(s.sources))
 	for src := range s.sources {
@@ -75,7 +76,7 @@ func (src *Source) Prepare(d Delivery) *Entry {
 		delivery: d,
 		key:      d.Key,
 		ticket:   ordering.Unordered,
-		keyKnown: src.s.opts.OrderingKey == nil,
+		keyKnown: src.s.opts.OrderingKey == nil, // without that function, the key of the delivery counts
 	}
 
 	msg, key, err := e.unmarshal()
@@ -105,6 +106,7 @@ func (src *Source) Offer(e *Entry) bool {
 	tooFar := src.opts.Mark != nil && src.progress.distance() >= s.opts.Distance
 	full := tooFar || !s.window.room(len(src.entries))
 
+	// An awaited redelivery enters even a full window, because the entries that fill the window may be waiting for it.
 	if full && !s.keys.isAwaited(e) {
 		s.blocked[src] = struct{}{}
 
@@ -127,8 +129,8 @@ func (src *Source) Offer(e *Entry) bool {
 	return true
 }
 
-// IsAwaited reports whether an ordering key is waiting for this very message to come again. Other messages may have
-// arrived in the meantime, and must not hold it up.
+// IsAwaited reports whether an ordering key is waiting for this very message to come again. The caller must offer such
+// a message at once, ahead of earlier messages that still wait for room.
 func (src *Source) IsAwaited(e *Entry) bool {
 	src.s.mu.Lock()
 	defer src.s.mu.Unlock()
@@ -152,7 +154,7 @@ func (src *Source) Add(e *Entry) bool {
 	return true
 }
 
-// finish marks an entry as finished, and moves the mark if possible.
+// finish records that the entry with this number is acked, and calls SourceOptions.Mark if the mark has grown.
 func (src *Source) finish(number uint64) {
 	if src.opts.Mark == nil {
 		return

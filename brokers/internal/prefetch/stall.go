@@ -6,8 +6,8 @@ import "fmt"
 // in a burst causes no warning.
 const failuresOfAStall = 3
 
-// noteFailure counts a failure of an entry's key. It returns an error the first time that the source's window is filled
-// with the messages of stalled keys, which keeps the messages of all other keys out.
+// noteFailure counts a failure of an entry's key. It returns an error if the source has filled its part of the window
+// with the messages of stalled keys, which keeps the messages of all other keys out. It does so once per subscription.
 func (s *Subscription) noteFailure(e *Entry) error {
 	q := s.keys[e.key]
 	if q == nil {

@@ -22,11 +22,12 @@ type Options struct {
 	Distance int
 	// OrderingKey replaces the deliveries' own keys, if it is not nil.
 	OrderingKey OrderingKey
-	// Resend dispatches nacked messages again from here, instead of giving them back to the broker.
+	// Resend dispatches nacked messages again from memory, instead of giving them back to the broker.
 	Resend bool
-	// NackPause is how long a nacked message waits before it is dispatched again or given back. A message that is given
-	// back blocks its ordering key until it comes again, or until it is RedeliveryTimeout late.
-	NackPause         time.Duration
+	// NackPause is how long a nacked message waits before it is dispatched again or given back.
+	NackPause time.Duration
+	// RedeliveryTimeout limits how long a message that was given back blocks its ordering key. It begins when the
+	// redelivery is due, according to [BrokerMessage].Nack.
 	RedeliveryTimeout time.Duration
 	// UnmarshalPause is the NackPause of messages that cannot be unmarshaled.
 	UnmarshalPause time.Duration
@@ -99,7 +100,8 @@ func (s *Subscription) dispatch() {
 		e.message = nil
 		e.err = nil
 
-		if msg == nil && err == nil { // it was dispatched before, or could not be unmarshaled
+		// The first dispatch uses up the result of Prepare, so a retry has to unmarshal the delivery again.
+		if msg == nil && err == nil {
 			var key string
 			msg, key, err = e.unmarshal()
 			if err == nil && !e.keyKnown {
@@ -204,7 +206,8 @@ func (s *Subscription) schedule(e *Entry) {
 	}
 }
 
-// dispatchNext is called when the inbox has the message with this ticket.
+// dispatchNext schedules the next entry of a key. The inbox calls it through the ticket, once it has received the
+// ticket's message and can keep the next message behind it.
 func (s *Subscription) dispatchNext(key string, ticket *ordering.Ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,6 +223,7 @@ func (s *Subscription) remove(e *Entry) {
 	s.unblock()
 }
 
+// unblock wakes the sources that wait for room.
 func (s *Subscription) unblock() {
 	for src := range s.blocked {
 		delete(s.blocked, src)

@@ -1,9 +1,8 @@
 package prefetch
 
 // window limits the number of unfinished entries of a subscription. Half of it is divided among the sources, so that a
-// slow partition never stops the others. The other half goes to whichever sources have messages. Each source has room
-// for at least one entry, even if the limit is lower than the number of sources; that is how Watermill's own
-// subscribers work.
+// slow partition never stops the others. The other half goes to whichever sources have messages. As with Watermill's
+// own subscribers, each source has room for at least one entry, even if the limit is lower than the number of sources.
 type window struct {
 	limit   int
 	sources int
@@ -32,7 +31,7 @@ func (w *window) free(others int) {
 	}
 }
 
-// resize is called when a source is added or removed.
+// resize is called when a source is added or removed. used has each source's current number of entries.
 func (w *window) resize(sources int, used []int) {
 	w.sources = sources
 	w.shared = 0

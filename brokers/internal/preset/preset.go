@@ -65,8 +65,8 @@ func (c *Consumer) SubscribeOnce(
 	return messages, nil
 }
 
-// Subscribe calls start, and tells the inbox's heartbeats to ask ready about the subscription. consumer is nil unless
-// the subscriber is a preset, which subscribes with [Consumer.SubscribeOnce].
+// Subscribe calls start, and registers the function ready, with which the inbox's heartbeats check the subscription. A
+// preset passes its consumer, so that start is called through [Consumer.SubscribeOnce]. Other subscribers pass nil.
 func Subscribe(
 	ctx context.Context, topic string, consumer *Consumer, ready func(context.Context) error, start SubscribeFunc,
 ) (<-chan *message.Message, error) {

@@ -18,7 +18,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // Answer returns the result of a request that cannot be interrupted. If ctx ends first, the request continues in the
-// background, and Answer returns the error of ctx with the prefix unanswered.
+// background, and Answer returns the error of ctx, prefixed with the text in unanswered.
 func Answer(ctx context.Context, unanswered string, request func() error) error {
 	answer := make(chan error, 1)
 
