@@ -23,7 +23,8 @@ type audit struct {
 	warned  string // the hazards that were logged last
 }
 
-// newAudit returns the zero value unless the subscriber is a preset.
+// newAudit begins the audit of the consumer to which a preset has just bound. For other subscribers, it returns the
+// zero value.
 func (c *consumer) newAudit() audit {
 	if !c.isPreset() {
 		return audit{}
@@ -38,9 +39,9 @@ func (c *consumer) newAudit() audit {
 	}
 }
 
-// review logs the hazards and skipped messages that the server's latest reports show. unfit is a problem that the
-// caller has found with the consumer, or nil. stream is nil if it cannot be looked up. review returns an error if no
-// new message can arrive.
+// review logs the hazards (settings that can lose or withhold messages) and the skipped messages that the server's
+// latest reports show. unfit is a hazard that the caller has found, or nil. stream is nil if it cannot be looked up.
+// review returns an error if the topic's new messages cannot reach the consumer.
 func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unfit error) error {
 	var text string
 
@@ -135,7 +136,8 @@ func (a *audit) reportRecreation(cause error, stream *nats.StreamInfo, consumer 
 	a.reportRemovals(cause, stream, consumer)
 }
 
-// reportRemovals logs if the stream may have removed messages before the consumer was recreated.
+// reportRemovals logs if the stream may have removed unhandled messages while the consumer was missing. An interest
+// stream drops the messages that no consumer wants, whereas a work queue keeps them. stream may be nil.
 func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *nats.ConsumerInfo) {
 	if stream == nil || stream.Config.Retention == nats.WorkQueuePolicy {
 		return

@@ -39,11 +39,11 @@ type link struct {
 type catchUp struct {
 	link         link
 	stream, name string // these identify the server's consumer
-	last         uint64 // the number of the link's latest delivery
+	last         uint64 // the number (consumer sequence) of the link's latest delivery
 	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
 
 	began      time.Time // zero while no catch-up is running
-	reported   uint64    // the number of deliveries in the first report of this catch-up
+	reported   uint64    // the consumer's count of deliveries at the first lookup of this catch-up
 	awaitsLoss bool      // the next gap may be the messages that the previous connection lost
 	withheld   []*prefetch.Entry
 }
@@ -70,7 +70,8 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 	began = u.link != current
 	switch {
 	case began:
-		// After a reconnect, the client first passes on the unread messages of the previous connection.
+		// After a reconnect, the client first passes on the unread messages of the previous connection. So if this
+		// delivery follows without a gap, the gap of the messages that were lost in transit may still come.
 		awaitsLoss := current.sub == u.link.sub && !skipped
 		*u = catchUp{
 			link:       current,
@@ -92,7 +93,7 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 }
 
 // trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
-// elsewhere. Call finishArrival once the message has been queued, withheld or dropped.
+// to another member or was lost. Call finishArrival once the message has been queued, withheld or dropped.
 func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
 	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
 
@@ -188,7 +189,9 @@ func (c *consumer) expireCatchUp() (state catchUp, expired bool) {
 	return c.catchUp, expired
 }
 
-// tryEndCatchUp ends the catch-up, and returns true, if the server's report leaves nothing to wait for.
+// tryEndCatchUp looks up the consumer. It ends the catch-up, and returns true, if nothing is left to wait for: all
+// unacked messages have arrived, another member of the queue group has received a delivery, or the consumer is gone.
+// before is the state of the catch-up before the lookup.
 func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -223,8 +226,9 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	return true
 }
 
-// countHeld returns the number of unanswered messages up to a stream sequence. It omits a message that is still being
-// unmarshaled, which the release would not sort. The caller holds c.mu.
+// countHeld returns the number of messages up to a stream sequence that were received, but not yet acked or nacked. It
+// omits a message that is still being unmarshaled: that message is not among the withheld entries yet, so
+// catchUp.release would not sort it. The caller holds c.mu.
 func (c *consumer) countHeld(upTo uint64) (count int) {
 	for sequence := range c.held {
 		if sequence <= upTo && sequence != c.catchUp.arriving {

@@ -35,7 +35,7 @@ const (
 var errDisconnected = errors.New("not connected to a server")
 
 // connect returns a connection that reconnects without limit, unless an option sets MaxReconnects. It also keeps trying
-// while the server refuses its credentials, as during a rotation. The client options are applied in order, after opts.
+// while the server refuses its credentials, as during a rotation. The functions in client run in order, after opts.
 func connect(servers string, opts []nats.Option, client ...func(*nats.Options)) (*nats.Conn, error) {
 	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
 	for _, configure := range client {
@@ -85,7 +85,7 @@ func newClientEvents(logger watermill.LoggerAdapter) *clientEvents {
 	return e
 }
 
-// install must run after the user's options.
+// install wraps the callbacks in o, so it must run after the user's options have set them.
 func (e *clientEvents) install(o *nats.Options) {
 	onDisconnect := o.DisconnectedErrCB
 	onError := o.AsyncErrorCB
@@ -147,7 +147,7 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 }
 
 // withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied
-// request.
+// request. It returns any other err, including nil, unchanged.
 func withRefusal(conn *nats.Conn, err error) error {
 	last := conn.LastError()
 	denied := errors.Is(last, nats.ErrPermissionViolation) && !isHarmlessDenial(last)
@@ -159,7 +159,8 @@ func withRefusal(conn *nats.Conn, err error) error {
 	return err
 }
 
-// isHarmlessDenial reports whether a denial concerns a permission that only shortens the life of a bookmark.
+// isHarmlessDenial reports whether a denial concerns an optional permission. Without such a permission, a [bookmark]
+// only stays longer.
 func isHarmlessDenial(denial error) bool {
 	return strings.Contains(denial.Error(), presenceSuffix) ||
 		strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)

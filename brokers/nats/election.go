@@ -31,7 +31,8 @@ var unavailableCodes = []nats.ErrorCode{
 	10119, // JSConsumerOfflineErr
 }
 
-// retryWhileUnavailable repeats attempt while JetStream is unavailable, until ctx ends or electionTimeout has passed.
+// retryWhileUnavailable repeats attempt while JetStream is unavailable or a preset's consumer is being replaced, until
+// ctx ends or electionTimeout has passed.
 func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, attempt func() error) error {
 	deadline := time.Now().Add(electionTimeout)
 
@@ -48,7 +49,7 @@ func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, at
 			}
 		}
 
-		// A takeover replaces a preset's consumer, which is missing meanwhile.
+		// During a takeover (see bookmark.go), a preset's consumer is missing until its successor exists.
 		beingReplaced := s.isPreset() && errors.Is(err, nats.ErrConsumerNotFound)
 
 		switch {

@@ -36,10 +36,11 @@ func (e *shareEstimate) noteDelivery(number uint64) {
 	e.quietIntervals = 0
 }
 
-// noteStart counts a message that has entered the window.
+// noteStart counts a message that has entered the window, the set of messages in flight.
 func (e *shareEstimate) noteStart() { e.recentStarts++ }
 
-// endInterval is called once per shareInterval.
+// endInterval lets recentStarts decay, and counts the time since the latest delivery. It is called once per
+// shareInterval.
 func (e *shareEstimate) endInterval() {
 	e.recentStarts = e.recentStarts * (intervalsPerSecond - 1) / intervalsPerSecond
 	e.quietIntervals = min(e.quietIntervals+1, intervalsPerSecond)
@@ -50,7 +51,7 @@ func (e *shareEstimate) endInterval() {
 func (e *shareEstimate) reserve() int { return max(e.recentStarts, 1) }
 
 // needsProbe reports whether a second has passed without a delivery. Only a delivery can reveal a new member, so the
-// subscription then returns a message to cause one.
+// subscription then gives a message back to the server, which delivers it again.
 func (e *shareEstimate) needsProbe() bool { return e.quietIntervals == intervalsPerSecond }
 
 // mayHaveSurplus reports whether it is worth asking the server for its count. held is the number of the subscription's
@@ -65,7 +66,8 @@ func (e *shareEstimate) mayHaveSurplus(held, waiting int) bool {
 	return !alone || e.needsProbe()
 }
 
-// surplus returns how many of the held messages exceed the subscription's share of all unacked messages.
+// surplus returns how many of the held messages exceed the subscription's share of all unacked messages. The result is
+// at least 1 if a probe is due.
 func (e *shareEstimate) surplus(held, unacked int) int {
 	members := 1 + otherWeight*e.otherMembers
 	share := float64(max(unacked, held)) / members // the server's count is more recent, and may be lower

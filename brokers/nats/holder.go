@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// signaturePrefix begins a signature at the end of a consumer's description. Consumers have no metadata before NATS
-// 2.10.
+// signaturePrefix begins the signature of a [holder] at the end of a consumer's description. The signature is stored
+// there because consumers have no metadata before NATS 2.10.
 const signaturePrefix = " active-instance="
 
 var (
@@ -31,14 +31,15 @@ func (s *Subscriber) hasGeneratedSubject(info *nats.ConsumerInfo) bool {
 		return true
 	}
 
-	// Another client may have created the consumer. Its prefix is unknown, but usually like _INBOX_billing or app.inbox.
+	// Another client may have created the consumer. Its prefix is unknown, but often like _INBOX_billing or app.inbox.
 	hasInboxPrefix := strings.Contains(strings.ToUpper(subject), "INBOX") ||
 		strings.HasPrefix(subject, s.conn.Opts.InboxPrefix+".")
 
 	return hasInboxPrefix && clientInbox.MatchString(subject)
 }
 
-// holder identifies a consumer's active instance.
+// holder identifies a consumer's active instance (see term.go). An instance normally moves the consumer to a deliver
+// subject of its own. If it cannot, it keeps the subject, and signs the consumer's description with a random id.
 type holder struct {
 	subject   string // the deliver subject
 	signature string // empty if the instance has moved the consumer to the subject
@@ -66,16 +67,17 @@ type consumerReply struct {
 	config map[string]json.RawMessage // includes the settings that the client does not know
 }
 
-// recordHolder updates the consumer, after the caller has subscribed to the holder's subject. It returns errContested
-// if the consumer has changed since the report, or if its deliver subject cannot move. It returns errUpdateRefused if
-// no later attempt can succeed either.
+// recordHolder writes the holder's subject and signature to the consumer. The caller has already subscribed to that
+// subject. recordHolder returns errContested if the consumer has changed since the report, or if its deliver subject
+// cannot move. It returns errUpdateRefused for a permanent refusal, such as a missing permission.
 func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 	current, err := s.requestConsumer("$JS.API.CONSUMER.INFO."+report.Stream+"."+report.Name, nil)
 	if err != nil {
 		return err
 	}
 
-	if denial := denialOf(s.conn, h.subject); denial != nil { // a denial arrives before the lookup's answer
+	// If the server has denied the caller's subscription, that denial has arrived before the lookup's answer.
+	if denial := denialOf(s.conn, h.subject); denial != nil {
 		return fmt.Errorf("%w: %w", errUpdateRefused, denial)
 	}
 
@@ -100,8 +102,8 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 		return classifyUpdateError(err)
 	}
 
-	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the
-	// stream.
+	// Before NATS 2.10, the update recreates a consumer that was deleted since the lookup. That consumer would replay
+	// the stream, so delete it again.
 	recreated := !updated.info.Created.Equal(current.info.Created) &&
 		ackFloorOf(&updated.info) < ackFloorOf(&current.info)
 	if recreated {

@@ -8,8 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// frontier finds out whether a gap in the numbers of a subscription's deliveries has skipped a new message. A change of
-// the consumer's leader can also leave a gap, but often loses only redeliveries of handled messages.
+// frontier finds out whether a subscription has missed a new message. The server numbers its deliveries, but a gap in
+// these numbers is no proof: a change of the consumer's leader also leaves a gap, and often loses only redeliveries of
+// handled messages. So the stream sequences must have a gap too.
 type frontier struct {
 	sub    *nats.Subscription
 	newest uint64 // the highest stream sequence that sub has received
@@ -33,8 +34,8 @@ func (f *frontier) advance(sub *nats.Subscription, sequence uint64, afterGap boo
 	return overtakes
 }
 
-// warnOfOvertaking logs once per subscription. WithPrefetch(1) alone stays quiet, because it also serves to limit the
-// load.
+// warnOfOvertaking logs once per subscription, and only with WithOrderingKey. WithPrefetch(1) also keeps the order, but
+// its user may only want to limit the load.
 func (c *consumer) warnOfOvertaking() {
 	if c.hasUserKey && !c.warnedOfOvertaking.Swap(true) {
 		bridge.LogError(c.logger, "nats-missed-deliveries",

@@ -18,7 +18,7 @@ type position struct {
 	reported uint64 // the floor in the last report
 
 	next  uint64            // the delivery whose ack advances the floor; 0 until a report has no pending acks
-	early map[uint64]uint64 // the stream sequences of acked later deliveries
+	early map[uint64]uint64 // the stream sequences of acked deliveries after next, by delivery number
 }
 
 // ackFloorOf returns the stream sequence up to which all of the consumer's messages are acked, or precede its start.
@@ -33,7 +33,7 @@ func ackFloorOf(info *nats.ConsumerInfo) uint64 {
 // observe updates the position from a report of the server, which may be older than the latest acks.
 func (p *position) observe(info *nats.ConsumerInfo) {
 	floor := ackFloorOf(info)
-	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 { // the first delivery is unacked
+	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 { // nothing is acked, so no floor is known
 		return
 	}
 
@@ -57,7 +57,7 @@ func (p *position) ack(sequence nats.SequencePair) {
 		return
 	}
 
-	if len(p.early) >= maxEarlyAcks {
+	if len(p.early) >= maxEarlyAcks { // ignore further acks until a report has no pending acks again
 		p.next = 0
 		p.early = nil
 

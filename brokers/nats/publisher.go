@@ -143,7 +143,8 @@ func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.
 	switch {
 	case errors.Is(err, nats.ErrNoStreamResponse): // no stream has answered, so create the stream below
 	case unacknowledged && conn.IsConnected() && !isDenied(conn, msg.Subject):
-		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens.
+		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens. So ask for the
+		// stream, and create it below only if it is certainly missing.
 		if _, lookupErr := js.StreamNameBySubject(msg.Subject); !errors.Is(lookupErr, nats.ErrNoMatchingStream) {
 			return nil, err // the stream may have stored the message
 		}

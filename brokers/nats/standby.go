@@ -14,14 +14,15 @@ const (
 	settleTime = 2 * time.Second
 )
 
-// occupancy is what a standby instance knows about the consumer's subscribers.
+// occupancy is what a standby instance knows about the consumer's subscribers. term.go explains active and standby
+// instances.
 type occupancy int
 
 const (
-	occupied  occupancy = iota
-	vacant              // the consumer has no subscriber
-	abandoned           // it has been vacant for settleTime, so no other instance is about to move it
-	silent              // the active instance is subscribed, but does not answer
+	occupied  occupancy = iota // the consumer has a subscriber that is not known to be silent
+	vacant                     // the consumer has no subscriber
+	abandoned                  // it has been vacant for settleTime, so no other instance is about to move it
+	silent                     // the active instance is subscribed, but does not answer
 )
 
 // standby infers the state of the active instance from successive reports of the server. The zero value has seen no
@@ -52,9 +53,12 @@ func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 		return abandoned
 	case !info.PushBound:
 		return vacant
-	case current.signature != "": // the term began without a move, so it waits for redeliveries
+	case current.signature != "":
+		// The active instance has not moved the consumer, so the former instance's messages come again only after
+		// AckWait. Those redeliveries are no sign of neglect.
 		settled = settled.Add(info.Config.AckWait)
-	case !strings.HasSuffix(current.subject, termSuffix): // other subscribers cause redeliveries by their nacks
+	case !strings.HasSuffix(current.subject, termSuffix):
+		// The subscriber is not an exclusive preset, so its ordinary nacks cause redeliveries too.
 		return occupied
 	}
 
@@ -66,7 +70,7 @@ func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 }
 
 // isNeglected reports whether the server has redelivered messages between two reports, while its ack floor stood still.
-// A running active instance prevents that: it retries messages itself, and reports them as in progress.
+// A healthy active instance prevents that: it retries messages itself, and reports them as in progress.
 func isNeglected(before, after *nats.ConsumerInfo) bool {
 	redelivered := after.NumRedelivered > before.NumRedelivered ||
 		(after.Delivered.Stream == before.Delivered.Stream && after.Delivered.Consumer > before.Delivered.Consumer)

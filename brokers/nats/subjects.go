@@ -88,7 +88,8 @@ func storedSubjects(config nats.StreamConfig) []string {
 	return config.Subjects
 }
 
-// transformedTopic returns a pattern for the subjects under which the stream stores the topic's messages.
+// transformedTopic returns a pattern for the subjects under which the stream stores the topic's messages. If the
+// destination of the stream's transform has a placeholder, the pattern matches anything from that token on.
 func transformedTopic(config nats.StreamConfig, topic string) string {
 	transform := config.SubjectTransform
 	if transform == nil || intersect(cmp.Or(transform.Source, allSubjects), topic) == "" {

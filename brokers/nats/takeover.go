@@ -11,6 +11,9 @@ import (
 // findConsumer returns the existing consumer with which the preset continues, or nats.ErrConsumerNotFound. It returns
 // another error if the service has a position in a consumer that the preset cannot use, because a new consumer would
 // deliver the whole stream again.
+//
+// There are two candidates: former has the service's name, as with Watermill's DurablePrefix, and own has the name that
+// the preset gives its consumers.
 func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
 	former, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
 	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
@@ -23,7 +26,7 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 	}
 
 	switch {
-	case own != nil && own.PushBound: // all instances must share a consumer
+	case own != nil && own.PushBound: // another instance uses own, and all instances must share a consumer
 		return own, nil
 	case former == nil:
 		return s.findWithoutDurable(stream, topic, own)
@@ -36,7 +39,7 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 		return former, nil
 	case own != nil:
 		return own, nil
-	case !overlapsAny(filtersOf(former.Config), topic): // it serves another topic of this service
+	case !overlapsAny(filtersOf(former.Config), topic): // former serves another topic of this service
 		return nil, nats.ErrConsumerNotFound
 	}
 
@@ -56,8 +59,8 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 		switch {
 		case err != nil:
 			return nil, err
-			// A GroupedConsumer; the server deletes it 5 s after the last pull.
 		case grouped != nil && grouped.Config.Durable == "":
+			// This is a GroupedConsumer, which the server deletes 5 s after the last pull. awaitTurn waits for that.
 			return grouped, nil
 		case grouped != nil:
 			return s.adopt(grouped, topic)
@@ -73,7 +76,7 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 		return own, nil
 	}
 
-	// A successor may have replaced the bookmark since the first lookup.
+	// A successor (see bookmark.go) may have replaced the bookmark since the first lookup.
 	late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name))
 	if late != nil && overlapsAny(filtersOf(late.Config), topic) {
 		return s.adopt(late, topic)
@@ -94,7 +97,7 @@ func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, er
 	return info, err
 }
 
-// adopt returns the consumer, or an error that says how to continue at its position.
+// adopt returns former if the preset can use it, and otherwise an error that says how to continue at its position.
 func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.ConsumerInfo, error) {
 	info, err := s.js.StreamInfo(former.Stream)
 	if err != nil {

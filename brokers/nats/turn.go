@@ -18,7 +18,8 @@ const pullPatience = 15 * time.Second
 // a deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
 // instead, a rolling deployment would stall, or lose the position when the old version stops.
 //
-// It returns false if the preset should subscribe as usual.
+// It returns false if the preset should subscribe as usual. That includes a push consumer that nobody else uses, and an
+// exclusive preset on any push consumer, because contend then does the waiting.
 func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) {
 	waited := c.awaitsTurn
 	c.awaitsTurn = false
@@ -39,7 +40,7 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 		err = c.takeTurn(info)
 	}
 
-	if errors.Is(err, errUpdateRefused) {
+	if errors.Is(err, errUpdateRefused) { // the consumer cannot be moved, so subscribe to its present subject
 		return false, nil
 	}
 
@@ -57,8 +58,9 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 	return true, nil
 }
 
-// keepWaiting takes the next report of the consumer that the preset waits for. If the subscriber of a pull consumer is
-// only slow, ending the wait costs duplicates.
+// keepWaiting takes the next report of the consumer that the preset waits for, and calls awaitTurn again through
+// resubscribe. If a pull consumer has messages but makes no progress for pullPatience, keepWaiting creates its
+// successor (see bookmark.go) instead. If the pull consumer's subscriber was only slow, that costs duplicates.
 func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) error {
 	if isPush(info) {
 		return w.resubscribe(info)

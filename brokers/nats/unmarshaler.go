@@ -92,7 +92,8 @@ func (JetStreamUnmarshaler) Unmarshal(msg jetstream.Msg) (*message.Message, erro
 	return toWatermill(msg.Headers(), msg.Data(), msg.Subject(), at, meta.NumDelivered), nil
 }
 
-// markRedelivery sets [MetadataRedelivered], or removes a value that the publisher copied from another message.
+// markRedelivery sets [MetadataRedelivered] on a redelivery. On a first delivery, it removes any value that the
+// publisher copied from another message.
 func markRedelivery(msg *message.Message, numDelivered uint64) {
 	if numDelivered <= 1 {
 		delete(msg.Metadata, MetadataRedelivered)
