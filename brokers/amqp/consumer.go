@@ -187,7 +187,7 @@ func (c *consumer) logOtherConsumers(ctx context.Context) {
 
 	if others := declared.Consumers - 1; others > 0 {
 		c.logger.Info("The queue has other consumers, and each message goes to only one of them. If they are not "+
-			"instances of the same service, give each service its own queue name with NewDurablePubSubConfig",
+			"instances of the same service, each service needs its own queue, bound to the producers' exchange",
 			c.fields.Add(watermill.LogFields{"other_consumers": others}))
 	}
 }

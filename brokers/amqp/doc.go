@@ -27,13 +27,13 @@
 // whether they are instances of the same service. RabbitMQ confirms and drops messages that are published before a
 // queue exists; call SubscribeInitialize to create the queue in advance.
 //
-// To notice a deleted exchange, the user needs the configure permission on it in RabbitMQ 4.2.6, and any permission on
-// it in later versions.
+// Only a preset notices a deleted exchange. Its user needs the configure permission on the exchange in RabbitMQ 4.2.6,
+// and any permission in later versions.
 //
 // # Ordering
 //
 // Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
-// WithPrefetch(1) preserves the order of the queue.
+// To keep the queue's order, give every message the same non-empty key.
 //
 // # Acks and nacks
 //
@@ -55,8 +55,8 @@
 // Calling Close or cancelling the context of Subscribe cancels the consumer and requeues undispatched messages. Running
 // handlers have 30 s to finish, and their contexts are cancelled after 10 s. With [WithOrderingKey] or WithPrefetch(1),
 // the consumer keeps its messages until the handlers have finished, and then requeues them in order for the next active
-// consumer. Before RabbitMQ 4.3, this requeuing counts towards the delivery limit of a quorum queue, so set the limit
-// above the number of restarts that a message may have to survive.
+// consumer. Before RabbitMQ 4.3, this requeuing counts towards the delivery limit of a quorum queue. The queue that
+// the preset creates never reaches its limit.
 //
 // # Clusters
 //
@@ -73,7 +73,7 @@
 //
 // Watermill's marshaler takes a message's UUID from a header that its own publisher sets, so messages of other
 // producers have none. It also rejects messages with a non-string header, which RabbitMQ adds when it dead-letters a
-// message or a quorum queue redelivers it. Such messages are requeued forever. Use [Marshaler] instead:
+// message or a quorum queue redelivers it. Such messages never reach the handler. Use [Marshaler] instead:
 //
 //	config := wmamqp.NewDurablePubSubConfig(uri, queue)
 //	config.Marshaler = amqp.Marshaler{}
@@ -87,8 +87,8 @@
 // # Message ids
 //
 // A message-id must be the same each time the producer publishes the event, and unique among the events of its source.
-// By default the source is the topic. If several producers that number their messages share a queue, tell them apart
-// with inbox.WithSource, for example by [MetadataAppID].
+// By default the source is the topic. If several producers that number their messages share a queue, each must send
+// its name in the header "event_source".
 //
 // # Dead letters
 //

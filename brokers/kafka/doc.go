@@ -40,9 +40,8 @@
 //
 // As with Watermill's subscriber, a new group starts at the newest offset and skips earlier records. The same happens
 // if the topic has already deleted the record at a group's offset. To prevent this, set Consumer.Offsets.Initial to
-// OffsetOldest in the sarama configuration. The subscriber commits the starting offset immediately, so a crash before
-// the first ack loses no records. It logs an error if the group's offset is out of range, with the number of skipped
-// offsets.
+// OffsetOldest, but first [reset an existing group]. The subscriber commits the starting offset immediately, so a crash
+// before the first ack loses no records. It logs an error if the group's offset is out of range.
 //
 // Records of open or aborted transactions are not delivered, regardless of the sarama configuration, unless you pass
 // [WithReadUncommitted]. Watermill's subscriber needs Consumer.IsolationLevel = ReadCommitted for that.
@@ -54,7 +53,7 @@
 //
 // A nacked record is redelivered after NackResendSleep, and blocks the records with the same key. If the unmarshaler
 // fails or panics, the record is retried after ReconnectRetrySleep. A record that always fails eventually pauses its
-// partition, so use PoisonQueue or the inbox's dead letters (inbox.WithMaxAttempts).
+// partition. PoisonQueue or the inbox's AddHandler can take a handler's failures, but not the unmarshaler's.
 //
 // # Rebalancing
 //
@@ -84,8 +83,7 @@
 // # Event ids
 //
 // Watermill takes a record's UUID from a header that its own publisher sets. Records of other producers have no UUID,
-// and the inbox returns inbox.ErrNoEventID for them, unless they have a header "event_id" or a CloudEvents id
-// ("ce_id").
+// and the inbox returns inbox.ErrNoEventID for them, unless they have a header "event_id" or a CloudEvents id.
 //
 // A record without an id can be identified by its coordinates: topic, partition and offset. [Unmarshaler] stores them
 // with the message, and [EventID] uses them if there is no other id:
@@ -112,7 +110,8 @@
 //   - the record is copied: to a retry or dead-letter topic and back, by MirrorMaker, or to another cluster.
 //
 // Conversely, a new event is skipped as a duplicate if it gets the coordinates of an old event. This happens when a
-// topic is recreated, or when one inbox reads topics of the same name from two clusters. In these cases, use
-// inbox.WithSource to return a different source for each cluster or generation of the topic. Ids from the producer have
-// none of these limits.
+// topic is recreated, or when one inbox reads topics of the same name from two clusters. So give every new topic a new
+// name. Ids from the producer have none of these limits.
+//
+// [reset an existing group]: https://github.com/watermill-inbox/inbox/blob/main/docs/brokers.md#missing-and-expired-offsets
 package kafka

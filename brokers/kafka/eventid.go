@@ -9,9 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// EventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default (metadata "event_id",
-// the CloudEvents id, the UUID), or the message's [Coordinates] if it has none of them. For topics of Debezium's outbox
-// event router use [DebeziumEventID].
+// EventID is a function for inbox.WithEventID. It returns the metadata "event_id", the CloudEvents id header or the
+// UUID, or else the message's [Coordinates]. If CloudEvents have their id in the body, also pass
+// inbox.WithKnownProducers. For topics of Debezium's outbox event router use [DebeziumEventID].
 func EventID(msg *message.Message) string {
 	if id := bridge.DefaultEventID(msg); id != "" {
 		return id
@@ -20,9 +20,9 @@ func EventID(msg *message.Message) string {
 	return Coordinates(msg)
 }
 
-// DebeziumEventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default, as [EventID]
-// does, or the header "id" if there is none. That is where Debezium's outbox event router puts the event's id, which
-// stays the same when the connector publishes an event again after a restart, while the coordinates change.
+// DebeziumEventID is a function for inbox.WithEventID. It works like [EventID], but falls back to the header "id"
+// instead of the coordinates. That is where Debezium's outbox event router puts the event's id, which stays the same
+// when the connector publishes an event again after a restart, while the coordinates change.
 //
 // It returns "" for a message without any of these ids, so the inbox does not handle it.
 func DebeziumEventID(msg *message.Message) string {

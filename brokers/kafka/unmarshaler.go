@@ -14,9 +14,8 @@ import (
 // record was copied.
 const MetadataCoordinates = "kafka_coordinates"
 
-// MetadataRecordKey is the metadata key under which [Unmarshaler] stores a record's key. Unlike
-// kafka.MessageKeyFromCtx, it is still there when a stored message is handled, or a poison queue is read. Messages of
-// Watermill's own publisher do not have it.
+// MetadataRecordKey is the metadata key under which [Unmarshaler] stores a record's key. Messages of Watermill's
+// own publisher do not have it.
 const MetadataRecordKey = "kafka_key"
 
 // ErrNoRecord is returned for a nil record.
