@@ -90,7 +90,7 @@ func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
 func checkRouting(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
 	if !overlapsAny(stream.Subjects, topic) {
 		return fmt.Errorf("stream %q no longer stores the topic: add it to the stream's subjects, "+
-			"or restart the service if it has moved",
+			"or, if it has moved, let the consumer catch up and then restart the service",
 			stream.Name)
 	}
 

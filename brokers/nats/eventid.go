@@ -8,8 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// EventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default (metadata "event_id",
-// the CloudEvents id, the UUID, which can be Nats-Msg-Id), or the message's [Coordinates] if it has none of them.
+// EventID is a function for inbox.WithEventID. It returns the metadata "event_id", the CloudEvents id header, the UUID
+// (which can be Nats-Msg-Id), or else the message's [Coordinates]. For CloudEvents with the id in the body, also pass
+// inbox.WithKnownProducers.
 func EventID(msg *message.Message) string {
 	return cmp.Or(bridge.DefaultEventID(msg), Coordinates(msg))
 }
@@ -23,6 +24,6 @@ func MessageID(msg *message.Message) string { return msg.UUID }
 // even if it has an id, for producers whose ids cannot be trusted. See the package documentation for the limits of
 // coordinates.
 //
-// It returns "" for messages of Watermill's publisher, and for messages that did not come from JetStream through an
-// unmarshaler of this package.
+// It returns "" for messages of Watermill's publisher, including requeued poison messages, and for messages that did
+// not come from JetStream through this package's unmarshalers. Such messages fail with inbox.ErrNoEventID.
 func Coordinates(msg *message.Message) string { return msg.Metadata[MetadataCoordinates] }

@@ -110,8 +110,9 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("%w; or create the push consumer %q with explicit acks, a deliver group, "+
-			"a deliver subject from NewInbox() of nats.go, the filter %q and the start sequence %d",
+		return nil, fmt.Errorf("%w; to replace it, create the push consumer %q with explicit acks, a deliver group, "+
+			"a deliver subject from NewInbox() of nats.go, the filter %q and the start sequence %d, "+
+			"and delete the old consumer once it is unused (on a work queue, only delete it)",
 			err, s.consumerName(topic), topic, ackFloorOf(former)+1)
 	}
 
@@ -122,7 +123,7 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 // the preset would either give the handler messages that it has not asked for, or leave them unread.
 func checkTakeover(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
 	if !isPush(consumer) {
-		return errors.New("cannot continue with a pull consumer: read it with Watermill's jetstream package")
+		return errors.New("cannot continue with a pull consumer")
 	}
 
 	stored := storedSubjects(stream)
@@ -130,9 +131,7 @@ func checkTakeover(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic 
 	wanted := selectSubjects(stored, []string{topic})
 
 	if !coversAll(wanted, delivered) || !coversAll(delivered, wanted) {
-		return fmt.Errorf("it delivers %q, but the topic is %q: "+
-			"change the topic or the consumer's filter so that they match",
-			strings.Join(delivered, ", "), topic)
+		return fmt.Errorf("it delivers %q, but the topic is %q", strings.Join(delivered, ", "), topic)
 	}
 
 	return nil
