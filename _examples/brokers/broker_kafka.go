@@ -19,6 +19,7 @@ func openKafka(_ context.Context, addr, topic string, prefetch bool, logger wate
 	consumer.Consumer.IsolationLevel = sarama.ReadCommitted // or events of aborted transactions are handled, too
 
 	config := kafka.SubscriberConfig{
+		Unmarshaler:            prefetching.Unmarshaler{}, // also reads the records of other producers
 		Brokers:                strings.Split(addr, ","),
 		ConsumerGroup:          topic + "-billing", // each consumer of a topic needs a group of its own
 		OverwriteSaramaConfig:  consumer,

@@ -39,6 +39,7 @@ func openNATS(_ context.Context, addr, topic string, prefetch bool, logger water
 	}
 
 	config := watermillnats.SubscriberConfig{
+		Unmarshaler:      prefetching.Unmarshaler{}, // also finds the ids of other producers
 		URL:              addr,
 		NatsOptions:      natsOptions,
 		QueueGroupPrefix: consumer,

@@ -47,6 +47,7 @@ func ExampleNewSubscriber() {
 			URL:              "nats://localhost:4222",
 			QueueGroupPrefix: "billing",
 			JetStream:        wmnats.JetStreamConfig{DurablePrefix: "billing"},
+			Unmarshaler:      nats.Unmarshaler{},
 		},
 		watermill.NewSlogLogger(nil),
 		nats.WithPrefetch(64),
