@@ -43,7 +43,7 @@ var (
 		"check the publisher")
 	ResendFailed = failure("resend-failed",
 		"Inbox could not publish saved messages and will retry",
-		"check the publisher, and see `inbox status`")
+		"check the publisher")
 	OversizePoisonCopy = failure("oversize-poison-copy",
 		"Inbox keeps a dead letter, but its copy for the poison topic is too large to save",
 		"resolve this dead letter by hand")
@@ -65,7 +65,7 @@ var (
 var (
 	DatabaseOutage = failure("database-outage",
 		"Inbox cannot reach or write to its database, and is holding all messages",
-		"check the database and the connection string")
+		"check the database, the connection string and the pool's size")
 	ShardOutage = failure("shard-outage",
 		"Inbox cannot write to a shard, and is holding that shard's messages",
 		"check its primary tablet")
@@ -89,7 +89,7 @@ var (
 		"check the database")
 	RenewalFailed = failure("renewal-failed",
 		"Inbox could not renew leases and will retry",
-		"check the database, or messages may be handled twice")
+		"check the database")
 	CompletionFailed = failure("completion-failed",
 		"Inbox could not complete messages and will retry",
 		"check the database")
@@ -107,7 +107,7 @@ var (
 		"check the database")
 	UpkeepFailed = failure("upkeep-failed",
 		"Inbox upkeep failed and will be retried with backoff",
-		"fix the cause, or the tables keep growing")
+		"fix the cause")
 )
 
 // Failures that concern any broker.
@@ -133,13 +133,14 @@ var (
 var (
 	_ = failure("rabbitmq-weak-queue",
 		"Using an existing queue that weakens a guarantee",
-		"stop the producers, then drain and delete the queue so that the preset creates its own")
+		"move to a new queue as docs/brokers.md describes")
 	_ = failure("rabbitmq-delivery-limit",
 		"RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter exchange",
-		"republish the message, and move to a queue that the preset creates")
+		"fix the handler, republish the message, and move to the preset's queue")
 	_ = failure("rabbitmq-requeued",
 		"Requeuing a failing message, which a quorum queue may reorder or drop",
-		"fix the handler, and use NewDurableSubscriber or set x-delivery-limit in Config.Queue.Arguments")
+		"fix the handler, and use NewDurableSubscriber, or a new quorum queue "+
+			"with x-delivery-limit 1000000000 in Config.Queue.Arguments")
 	_ = failure("rabbitmq-queue-recreated",
 		"Created the queue again, without its messages",
 		"republish the messages that it had or missed")
@@ -168,7 +169,7 @@ var (
 		"if these records must not be handled, stop the service and set the group's offset")
 	_ = failure("kafka-expired-records",
 		"Skipping records that retention or an operator has deleted",
-		"republish their events, and raise the topic's retention")
+		"raise the topic's retention, then republish their events")
 	_ = failure("kafka-truncated-partition",
 		"The partition has lost records, so the group's offset is reset",
 		"check for an unclean leader election or a recreated topic")
@@ -203,7 +204,7 @@ var (
 		"expect duplicates of the messages that were handled after the bookmark")
 	_ = failure("nats-skipped-messages",
 		"The stream has removed messages before the consumer read them",
-		"publish them again, and raise the stream's limits")
+		"raise the stream's limits, then publish them again")
 	_ = failure("nats-consumer-recreated",
 		"The consumer was deleted, and is recreated at its last acked position",
 		"find out who deletes it")

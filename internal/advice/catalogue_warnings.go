@@ -69,7 +69,7 @@ var (
 var (
 	PoolWrite = guess("pool-write",
 		"Inbox saw a handler write to a sql.DB outside its transaction, so a retry repeats the write",
-		"use ib.DB() with msg.Context()")
+		"use ib.DB() with msg.Context(), unless the write is to another database")
 	OuterTx = guess("outer-transaction",
 		"Inbox saw a handler use a transaction that commits after the event is recorded, so a crash loses its writes",
 		"write through ib.DB() instead of watermill-sql's transaction; if a middleware begins the transaction, "+
@@ -179,11 +179,11 @@ var (
 		"publish through Inbox.Publisher inside the transaction, and let nothing fail after it")
 	SecondSubscription = warning("second-subscription",
 		"Inbox has a second subscription of a consumer to a topic, and each event goes to only one of them",
-		"give each handler a Subscriber of its own",
+		"split the consumer as docs/renaming.md describes",
 	).because("each handler needs its own consumer name; use WithConcurrency for parallelism")
 	NoHandlerTimeout = guess("no-handler-timeout",
 		"Inbox has a long-running handler that may hang",
-		"set WithHandlerTimeout")
+		"set WithHandlerTimeout above its longest normal time")
 	OwnCopy = guess("own-copy",
 		"Inbox refused to publish a copy of the handled event to its own topic, because the consumer would skip the copy as a duplicate",
 		"give the copy a new id")
@@ -193,13 +193,13 @@ var (
 	).because("the handler has a publish topic")
 	PoisonQueueInFront = warning("poison-queue-in-front",
 		"Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, RetryAfter and dead letters do nothing",
-		"remove PoisonQueue from this handler, pass WithPoisonQueue instead, and return inbox.Reject for permanent errors")
+		"remove PoisonQueue from this handler, and pass WithPoisonQueue instead")
 	NoBreaker = warning("no-breaker",
 		"Inbox sees every event fail, and all will become dead letters if that lasts",
 		"fix the cause, and add Watermill's CircuitBreaker to this handler only, so that outages use no attempts")
 	Overtaken = warning("overtaken",
 		"Inbox handled a message before an earlier message that waits for its retry",
-		"to keep the order, pass WithStoreOnFailure with WithOrderingKey, or use a preset with an ordering key; "+
+		"to keep the order, use WithOrderingKey as docs/order.md describes; "+
 			"if the order does not matter, pass WithoutOrder",
 	).because("the messages have no ordering key")
 	ReplacedContext = warning("replaced-context",
@@ -207,10 +207,10 @@ var (
 		"derive the new context from msg.Context(), copy messages with CopyWithContext, and requeue the dead letters")
 	LostValue = warning("lost-value",
 		"Inbox cannot store a context value that a handler reads, so stored messages and retries lack it",
-		"derive it from the message's metadata in a middleware, or use Inbox.Middleware without the inbox's subscriber")
+		"derive it from the message's metadata in a middleware")
 	ForgottenFailure = warning("forgotten-failure",
 		"Inbox forgets a failed event, because its handler or an outer middleware acked the message",
-		"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds")
+		"use the subscriber's retries and dead letters instead")
 )
 
 // Warnings about the database, its driver and its upkeep.
@@ -238,7 +238,7 @@ var (
 		"allow this role to insert into the table of steps")
 	BatchingWithShards = warning("batching-with-shards",
 		"Inbox does not share transactions among events with shard keys",
-		"remove WithBatching, and add shards for more throughput")
+		"remove WithBatching")
 	UnstableShardKey = warning("unstable-shard-key",
 		"Inbox has handled events on several shards",
 		"check their effects, and make WithShardKey return the same key for every delivery")
@@ -252,13 +252,13 @@ var (
 var (
 	RenamedConsumer = guess("renamed-consumer",
 		"is new, and %q of the same topic is missing: a renamed consumer handles processed events again",
-		"if it was renamed, undo the change, or add WithFormerIdentity")
+		"if it was renamed, add WithFormerIdentity")
 	ChangedSetting = warning("changed-setting",
 		"changed its %s from %q to %q, so processed events may be handled again",
-		"undo the change, or add WithFormerIdentity")
+		"add WithFormerIdentity")
 	SharedConsumer = guess("shared-consumer",
 		"is used by %q in schema %q and by %q in schema %q, which skip each other's events",
-		"give each service its own WithTable")
+		"copy the inbox to one WithTable per service, as docs/warnings.md describes")
 	DifferentRetention = warning("different-retention",
 		"has a different retention from %q, and the shorter applies to both",
 		"use one retention in all processes")

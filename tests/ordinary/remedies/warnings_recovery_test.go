@@ -36,7 +36,7 @@ func TestRecoveryAfterWarnings(t *testing.T) {
 	}, {
 		name:    "shared-output-ids",
 		page:    "docs/warnings.md",
-		quotes:  []string{"Republish the skipped messages with new ids."},
+		quotes:  []string{"Republish a message with a new id only if every consumer has skipped it"},
 		run:     republishSkippedOutput,
 		problem: "1 effects, 0 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
