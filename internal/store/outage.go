@@ -255,6 +255,7 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
 	defer cancel()
 
+	// After a restart or failover, every idle connection may be useless. Each try discards one of them.
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
 		err := o.probeOnce(ctx, kind)
 		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !o.mayBeReconnecting()
@@ -263,9 +264,8 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 			return nil
 		}
 
-		// After a restart or failover, every idle connection may be useless. Each try discards the connection that it
-		// used.
-		stale := errors.As(err, new(*Failure)) || o.db.Engine.ClassifyError(err) == Outage
+		broken := errors.As(err, new(*Failure))
+		stale := broken || o.db.Engine.ClassifyError(err) == Outage
 		if !stale || o.db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
 			return err
 		}

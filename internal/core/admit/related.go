@@ -192,7 +192,14 @@ func (a *Admission) IsAdmitted(msg *message.Message) bool {
 // transaction in db.
 func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
 	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
+	if p == nil {
+		return false
+	}
 
-	// The context is outside the handler's call and not from inbox.WithoutTx, and the attempt has no open transaction.
-	return p != nil && p.Call == nil && !p.Detached && p.Attempt.State().Wrapped && p.Attempt.Member() == nil
+	beforeHandler := p.Call == nil && !p.Detached // Detached marks a context of inbox.WithoutTx
+	if !beforeHandler {
+		return false
+	}
+
+	return p.Attempt.State().Wrapped && p.Attempt.Member() == nil // Member is nil until the transaction is open
 }

@@ -82,7 +82,8 @@ func (s *Session) knowsSavepoints() bool { return !s.exposed.Load() && !s.reuse.
 
 // spareKeeper returns the dialect if sp may take over the spare and become the spare again, and otherwise nil.
 func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
-	if sp.ofInTx || sp.number > 1 || !s.knowsSavepoints() {
+	isNested := sp.number > 1
+	if sp.ofInTx || isNested || !s.knowsSavepoints() {
 		return nil
 	}
 

@@ -39,16 +39,16 @@ var (
 type effectsCheck struct {
 	found Effects
 
-	verb, table      token // the current statement's first word, and the table that it creates
-	second, previous token // the last two tokens; second is the earlier token
+	verb, table              token // the current statement's first word, and the table that it creates
+	beforePrevious, previous token // the last two tokens
 }
 
 func (c *effectsCheck) add(t token) {
 	e := &c.found
 	verb := c.verb
-	second := c.second
+	beforePrevious := c.beforePrevious
 	previous := c.previous
-	c.second = previous
+	c.beforePrevious = previous
 	c.previous = t
 
 	switch {
@@ -68,14 +68,14 @@ func (c *effectsCheck) add(t token) {
 	case t.is("from"):
 		e.ReadsTable = e.ReadsTable || verb.is("select") || verb.is("with")
 	case previous.is("for") && (t.is("update") || t.is("share")), previous.is("share") && t.is("mode"),
-		previous.is("key") && (second.is("for") || second.is("no")) && (t.is("update") || t.is("share")):
+		previous.is("key") && (beforePrevious.is("for") || beforePrevious.is("no")) && (t.is("update") || t.is("share")):
 		e.LocksRows = true
 	case !verb.is("create"): // the remaining cases concern only CREATE
 	case previous == verb && t.is("temporary"):
 		e.ChangesSession = true
 	case c.table == "" && previous.isAny(beforeName) && !t.isAny(beforeName):
 		c.table = t.unqualified()
-	case second.is("on") && previous.is("commit") && (t.is("delete") || t.is("drop")):
+	case beforePrevious.is("on") && previous.is("commit") && (t.is("delete") || t.is("drop")):
 		e.Staging = append(e.Staging, Staging{Name: string(c.table), Dropped: t.is("drop")})
 	}
 }
