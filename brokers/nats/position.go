@@ -13,6 +13,9 @@ const maxEarlyAcks = 4096
 // position is a lower bound of a consumer's ack floor, from which a deleted consumer is recreated. It follows the
 // server's reports. Once a report has shown no pending acks, this process's own acks also advance it, up to the first
 // delivery that this process has not acked.
+//
+// NATS has two numberings. The stream sequence (the reports' fields Stream) identifies a message, and the delivery
+// number (the fields Consumer) counts the consumer's deliveries.
 type position struct {
 	floor    uint64 // all of the consumer's messages up to this stream sequence are acked; 0 if none is known
 	reported uint64 // the floor in the last report
@@ -33,8 +36,8 @@ func ackFloorOf(info *nats.ConsumerInfo) uint64 {
 // observe updates the position from a report of the server, which may be older than the latest acks.
 func (p *position) observe(info *nats.ConsumerInfo) {
 	floor := ackFloorOf(info)
-	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 { // nothing is acked, so no floor is known
-		return
+	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 {
+		return // nothing is acked yet, so 0 means unknown, and must not count as a rewind
 	}
 
 	if floor < p.reported { // an operator has rewound the consumer

@@ -272,10 +272,9 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	}
 }
 
-// mayBeReconnecting reports whether a full pool counts as an outage: a transaction has timed out, and no handler has a
-// connection. database/sql replaces the connections that a timeout has closed, and counts them as in use while it waits
-// for a silent server. The pool's other users may have the connections instead. That counts as an outage too, because
-// no transaction can begin either way.
+// mayBeReconnecting reports whether a transaction has timed out and no handler has a connection. A full pool then
+// counts as an outage. Either database/sql waits for a silent server to replace the closed connections, or the pool's
+// other users have them all. In both cases, no transaction can begin.
 func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding

@@ -26,8 +26,9 @@ type Delivery struct {
 	// and the next redelivered message with the same key counts as the awaited message.
 	Redelivered bool
 	ID          uint64
-	// Retain is called after each nack of a message with an ordering key. If it returns true, the message is dispatched
-	// again from memory instead of being given back. Retain is not called for a redelivery that its key has waited for.
+	// Retain decides on a nacked message with an ordering key. If it returns true, the message is dispatched again
+	// from memory instead of being given back to the broker. A message that was given back once, and whose key has
+	// waited for its redelivery, is always given back.
 	// It is called with the subscription locked, and must not block. It may be nil.
 	Retain func() bool
 }
@@ -61,11 +62,13 @@ type Entry struct {
 	key    string
 	number uint64 // the position in the order of arrival at the source, from 0
 
-	message     *message.Message // this and the next two are owned by the dispatcher while running
-	err         error            // the error of Unmarshal
-	keyKnown    bool
+	// owned by the dispatcher while state is running
+	message  *message.Message
+	err      error // the error of Unmarshal
+	keyKnown bool
+
 	state       state
-	ticket      *ordering.Ticket // set when keys releases the entry; ordering.Unordered without a key
+	ticket      *ordering.Ticket // set when it is the entry's turn in its key; ordering.Unordered without a key
 	cancel      context.CancelCauseFunc
 	failed      bool // true from a nack or an unmarshaling error until the end of the pause
 	interrupted bool // the source has cancelled the message's context, so a nack says nothing about the message

@@ -337,6 +337,7 @@ func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox
 		e.OrderingKey = found.OrderingKey
 		e.Behind = found.Behind
 
+		// If the state has changed, the message may be gone rather than unreadable.
 		if found.Message == nil && found.State == e.State {
 			e.LastError = found.LastError // this error says why the message is unreadable
 		}

@@ -41,8 +41,13 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 	return c, nil
 }
 
-// findAttempt returns the attempt with which a subscriber of this inbox has dispatched the message's event, or else a
-// new attempt.
+// findAttempt returns the attempt for a message. There are four cases:
+//
+//   - A subscriber of this inbox has dispatched the event: the dispatched attempt.
+//   - Another inbox has dispatched it: a new attempt that knows that inbox's lease, if any.
+//   - A middleware has split it from a message that this inbox has dispatched: a new attempt that keeps the order of
+//     the whole message.
+//   - Otherwise, as for another event from inside a handler: a new attempt with an empty claim.
 func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ *attempt.Attempt, err error) {
 	var origin *attempt.Attempt // the dispatched attempt from which the message comes, or nil
 	if p := position.Origin(func(p *attempt.Position) bool { return p.Attempt.IsDispatched() }); p != nil {

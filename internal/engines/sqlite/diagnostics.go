@@ -30,6 +30,8 @@ func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 
 // OverdueMessages returns the first message of each stalled queue: a queue that has no running lease, although a
 // message has been due for longer than age. It reads all messages that have a due_at.
+//
+// For a leased message, due_at is the end of the lease. max(condition) is true if any row meets the condition.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
 		`SELECT (SELECT p.key FROM {payloads} AS p

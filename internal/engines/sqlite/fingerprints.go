@@ -12,6 +12,7 @@ const (
 	// fingerprint is the SQL expression for the fingerprint of a ledger row l, or 0 if it has none.
 	fingerprint = `COALESCE((SELECT f.fingerprint FROM {fingerprints} AS f WHERE f.key = l.key), 0)`
 
+	// {0} and {1} stand for the columns of r; see shorthands.
 	storeOneFingerprint   = `REPLACE INTO {fingerprints} (key, fingerprint) VALUES (?1, ?2)`
 	storeManyFingerprints = `REPLACE INTO {fingerprints} (key, fingerprint)
 		SELECT unhex({0}), {1} FROM json_each(?1) AS r`

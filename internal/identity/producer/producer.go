@@ -36,7 +36,8 @@ var headerFormats = []struct{ format, id, companion string }{
 	{format: "GitHub", id: "xgithubdelivery"},
 }
 
-// Find returns the normalised id of the first format that a message matches.
+// Find returns the normalised id of the first format that a message matches. The order is: the header event_id in
+// exactly this spelling, CloudEvents headers, headerFormats, the body, and the header MessageId.
 func Find(metadata map[string]string, body []byte) Match {
 	headers := foldHeaders(metadata)
 
@@ -74,7 +75,7 @@ func findInHeaders(headers map[string]header) Match {
 		return m
 	}
 
-	for _, f := range headerFormats {
+	for _, f := range headerFormats { // Source and Type remain those of the CloudEvents headers, if any
 		if id := headers[f.id].value; id != "" && (f.companion == "" || headers[f.companion].value != "") {
 			m.Format = f.format
 			m.ID = id

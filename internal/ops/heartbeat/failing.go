@@ -104,8 +104,8 @@ func (f *Failures) makeRoom(now time.Time) bool {
 	return len(f.events) < maxTracked
 }
 
-// Forget drops an event that no longer fails. While no redelivery is expected, Forget costs only one atomic load and
-// may keep the event. That is harmless, because readers of the heartbeat then find the event's record.
+// Forget drops an event that no longer fails. While no redelivery is expected, Forget does nothing, to avoid the lock.
+// A leftover event is harmless, because Inbox.Processes omits the events that have a record.
 func (f *Failures) Forget(key identity.Key) {
 	if !f.watching.Load() {
 		return

@@ -198,6 +198,7 @@ func (o *Operator) eraseWithLinks(
 
 		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
 		if err == nil && len(left) == 0 {
+			// The linked keys are now visited, so this call no longer postpones key for them.
 			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
 		}
 
@@ -288,10 +289,10 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 	return keys
 }
 
-// restorePlaceholders writes the links that mark placeholders again, after the erasure has deleted them. A placeholder
-// is a record under a former identity, which makes old processes skip the event; see inbox.WithFormerIdentity. Without
-// its link, a placeholder would look like a record that an old process has written, and other events with that former
-// identity would be skipped as duplicates.
+// restorePlaceholders restores the links that mark records as placeholders, which the erasure has deleted. A
+// placeholder makes processes that still use a former identity skip the event; see inbox.WithFormerIdentity. Without
+// its link, it would look like their own record, and other events with that former identity would be skipped as
+// duplicates.
 func restorePlaceholders(
 	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
 ) error {

@@ -138,6 +138,7 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		return err
 	}
 
+	// The scan of the past stops at p.until. A second scan finds expired events that are dated in the future.
 	future := identity.FirstKeyAt(p.began.Add(clockSkew))
 
 	for _, table := range tables {
@@ -199,7 +200,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 	}
 }
 
-// reportProgress tells how much of the time from the oldest event to the cutoff was read.
+// reportProgress reports which share of the time from p.oldest to p.until has been read.
 func (p *purging) reportProgress(last identity.Key) {
 	if p.oldest.IsZero() {
 		p.oldest = last.Time()

@@ -59,8 +59,8 @@ func (s *Session) SavepointUse() SavepointUse {
 	return s.reuse.use
 }
 
-// ReleaseSpare ends the spare savepoint, if the engine has a statement for that because writes would cost more inside
-// the spare.
+// ReleaseSpare forgets the spare savepoint. On an engine where writes cost more inside a savepoint, it also releases
+// the spare on the server.
 func (s *Session) ReleaseSpare() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
