@@ -163,7 +163,8 @@ var (
 	_ = failure("kafka-split-key",
 		"Messages with the same ordering key are in different partitions, so their order is lost",
 		"unless partitions were just added, pass WithOrderingKey to NewDurablePublisher, "+
-			"delete kafka_key from metadata that is copied from a consumed message, and give all producers the same partitioner")
+			"delete kafka_key from metadata that is copied from a consumed message, "+
+			"and give all producers the same partitioner")
 	_ = failure("kafka-missing-offset",
 		"Replaying a partition without a committed offset from its oldest record",
 		"if these records must not be handled, stop the service and set the group's offset")
@@ -187,7 +188,8 @@ var (
 		"The consumer's settings can lose or withhold messages",
 		"edit the consumer")
 	_ = failure("nats-shared-order",
-		"The subscriber cannot become the only active instance, so WithOrderingKey keeps the order only while one instance runs",
+		"The subscriber cannot become the only active instance, "+
+			"so WithOrderingKey keeps the order only while one instance runs",
 		"allow its user to update the consumer (CONSUMER.CREATE), and use a deliver subject from NewInbox()")
 	_ = failure("nats-missed-deliveries",
 		"The subscriber missed some deliveries, so WithOrderingKey cannot keep their order",
@@ -200,7 +202,8 @@ var (
 			"receive the whole stream again",
 		"let the user create consumers")
 	_ = failure("nats-resumed-at-bookmark",
-		"The consumer of Watermill's subscriber was deleted while no instance of this version ran, and is recreated at its bookmark",
+		"The consumer of Watermill's subscriber was deleted while no instance of this version ran, "+
+			"and is recreated at its bookmark",
 		"expect duplicates of the messages that were handled after the bookmark")
 	_ = failure("nats-skipped-messages",
 		"The stream has removed messages before the consumer read them",

@@ -38,7 +38,8 @@ var (
 		"Inbox nacks messages that have no event id",
 		"fix the producer, or set WithEventID")
 	TransportID = guess("transport-id",
-		"Inbox uses the transport's id although messages carry a producer's id (%s), so a republished event may be handled again",
+		"Inbox uses the transport's id although messages carry a producer's id (%s), "+
+			"so a republished event may be handled again",
 		"add WithKnownProducers, in a running service together with WithFormerIdentity")
 	Collision = warning("id-collision",
 		"Inbox skipped a duplicate whose payload differs from the first delivery",
@@ -50,7 +51,8 @@ var (
 		"Inbox cannot apply WithRefuseOlderThan to events whose ids contain no time",
 		"have the producer use UUIDv7 or ULID ids")
 	SharedOutputIDs = warning("shared-output-ids",
-		"Inbox saw a handler return several messages with the same event id, of which the next inbox will handle only one",
+		"Inbox saw a handler return several messages with the same event id, "+
+			"of which the next inbox will handle only one",
 		"give each a new UUID, and remove the event id from copied metadata")
 	FormerNameInUse = warning("former-name-in-use",
 		"Inbox has a handler whose name is another handler's former identity, so each event goes to only one of them",
@@ -96,13 +98,15 @@ var (
 		"Inbox saw a handler publish without its context, so each attempt publishes again, before the commit",
 		"give the message msg.Context()")
 	PublishWithoutTx = warning("publish-without-tx",
-		"Inbox saw a message published outside the event's transaction, where an attempt can repeat it and a crash can lose it",
+		"Inbox saw a message published outside the event's transaction, "+
+			"where an attempt can repeat it and a crash can lose it",
 		"publish inside inbox.InTx")
 	PublishInOtherInbox = warning("publish-in-other-inbox",
 		"Inbox.Publisher does not join the transaction of another inbox, so each attempt repeats a message",
 		"use the Publisher of the handler's inbox")
 	EarlyRequest = warning("early-request",
-		"Inbox publishes a handler's request before the commit, so each attempt repeats it and its receiver cannot see "+
+		"Inbox publishes a handler's request before the commit, "+
+			"so each attempt repeats it and its receiver cannot see "+
 			"the handler's writes",
 		"send it with inbox.WithoutTx if that is intended")
 	EarlyReply = guess("early-reply",
@@ -127,11 +131,13 @@ var (
 			"and applies it to the pool unless that has its own",
 		"call SetMaxOpenConns on the pool that is passed to inbox.New")
 	EarlyUnlock = warning("early-unlock",
-		"Inbox saw a handler release a lock before the writes under it are committed, so the next holder can overwrite them",
+		"Inbox saw a handler release a lock before the writes under it are committed, "+
+			"so the next holder can overwrite them",
 		"use a lock that ends with the transaction, such as pg_advisory_xact_lock or a row lock (FOR UPDATE)",
 	).because("the event commits only when the handler has returned")
 	Serializable = guess("serializable-handler",
-		"Inbox now runs a handler at SERIALIZABLE, where its reads lock their rows, so other requests can wait or deadlock",
+		"Inbox now runs a handler at SERIALIZABLE, where its reads lock their rows, "+
+			"so other requests can wait or deadlock",
 		"pass inbox.WithoutTx(ctx) to reads that need neither its writes nor its locks")
 	Polling = guess("serializable-polling",
 		"Inbox runs a handler at SERIALIZABLE, where a read that it keeps repeating blocks changes of its rows",
@@ -142,11 +148,13 @@ var (
 		"choose SERIALIZABLE with WithConsumerTxOptions, or set no level, so that the inbox chooses it",
 	).because("all plain reads of a transaction use the snapshot of its first read")
 	PersistentConflicts = warning("persistent-conflicts",
-		"Inbox runs a consumer's transactions one at a time, because they keep causing deadlocks or serialization failures",
+		"Inbox runs a consumer's transactions one at a time, "+
+			"because they keep causing deadlocks or serialization failures",
 		"write only through ib.DB(), and use one lock order in all handlers, such as a parent row before its children",
 	).because("a handler keeps its locks until the event commits")
 	NoGoroutineIDs = warning("no-goroutine-ids",
-		"Inbox cannot tell goroutines apart with this version of Go, so handlers that call InTx or BeginTx may wait or fail",
+		"Inbox cannot tell goroutines apart with this version of Go, "+
+			"so handlers that call InTx or BeginTx may wait or fail",
 		"upgrade the inbox, or use a version of Go from docs/supported.md")
 )
 
@@ -158,10 +166,12 @@ var (
 	).because("stored messages are handled concurrently, and beside new messages")
 	ConcurrentCalls = guess("concurrent-calls",
 		"Inbox runs several calls of a handler at once, although its subscriber has delivered one message at a time",
-		"make the handler safe for concurrent use and pass WithoutOrder, or give all of its messages the same ordering key",
+		"make the handler safe for concurrent use and pass WithoutOrder, "+
+			"or give all of its messages the same ordering key",
 	).because("stored messages are handled beside new messages")
 	OrderingKeyStoresAll = warning("ordering-key-stores-all",
-		"Inbox stores every message of a handler before its first attempt, because the handler has an ordering key of its own",
+		"Inbox stores every message of a handler before its first attempt, "+
+			"because the handler has an ordering key of its own",
 		"add WithStoreOnFailure to store only failed messages",
 	).because("WithOrderingKey turns off the WithStoreOnFailure that AddHandler otherwise includes")
 	NoTransaction = warning("no-transaction",
@@ -185,14 +195,16 @@ var (
 		"Inbox has a long-running handler that may hang",
 		"set WithHandlerTimeout above its longest normal time")
 	OwnCopy = guess("own-copy",
-		"Inbox refused to publish a copy of the handled event to its own topic, because the consumer would skip the copy as a duplicate",
+		"Inbox refused to publish a copy of the handled event to its own topic, "+
+			"because the consumer would skip the copy as a duplicate",
 		"give the copy a new id")
 	UnkeptOutputs = warning("unkept-outputs",
 		"Inbox cannot keep the messages that a handler returns after InTx, so a crash or a failed publish loses them",
 		"publish them through Inbox.Publisher inside InTx",
 	).because("the handler has a publish topic")
 	PoisonQueueInFront = warning("poison-queue-in-front",
-		"Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, RetryAfter and dead letters do nothing",
+		"Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, "+
+			"RetryAfter and dead letters do nothing",
 		"remove PoisonQueue from this handler, and pass WithPoisonQueue instead")
 	NoBreaker = warning("no-breaker",
 		"Inbox sees every event fail, and all will become dead letters if that lasts",
