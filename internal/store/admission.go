@@ -76,14 +76,28 @@ func (db *DB) termsFor(a Applicant) terms {
 // has timed out. Without that probe, each waiting message would spend its own timeout on a silent server, and fail. The
 // applicant keeps its place meanwhile, so that the redeliveries of a slow event cannot overtake it.
 func (db *DB) mayBeSilent(a Applicant) bool {
-	ctx := context.WithoutCancel(a.Context) // a shutdown is no sign of silence; the probe has its own time limit
+	someShardNeedsProbe := a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe)
+	if !someShardNeedsProbe && !db.Outages.NeedsProbe() {
+		return false
+	}
+
+	// A shutdown is no sign of silence. It leaves the probe as much time as the transaction would have had.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(a.Context))
+	defer cancel()
+
+	stop := context.AfterFunc(a.Context, func() { time.AfterFunc(a.Timeout, cancel) })
+	defer stop()
 
 	outages := db.Outages
-	if a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe) {
+	if someShardNeedsProbe {
 		outages = outages.For(a.ShardKey).locate(ctx)
 	}
 
-	return outages.NeedsProbe() && outages.checkHealth(ctx) == unavailable
+	if !outages.NeedsProbe() {
+		return false
+	}
+
+	return outages.checkHealth(ctx) == unavailable || ctx.Err() != nil
 }
 
 // Begin calls begin, which uses one connection at a time. The admission ends with the transaction, at its deadline,

@@ -48,6 +48,36 @@ func TestATimeoutDuringAShutdown(t *testing.T) {
 		require.Equal(t, "poisoned events", got.Poisoned, []string{"3"})
 		require.Equal(t, "movements", got.Rows, []string{"3"})
 	})
+
+	testdb.ForEach(t, testdb.Servers, "does not wait for a silent server's probe", func(t *testing.T, direct *testdb.DB) {
+		db, line := direct.ThroughWire(t)
+		db.SetDuration(t, "ProbeTimeout", 2*require.Patience)
+
+		s := newService(t, db, adopted, inbox.WithTxTimeout(txTimeout))
+		s.pool.SetMaxOpenConns(1)
+		s.retry.ShouldRetry = never
+		s.before = func(*instance) message.HandlerMiddleware { return cancelWhileWaiting }
+
+		almostExpired := make(chan struct{})
+		in := s.start(t, func(context.Context, *instance, int) error {
+			s.call(txTimeout * 3 / 4)
+			line.Hush()
+			close(almostExpired)
+
+			return nil
+		})
+		t.Cleanup(line.Speak)
+
+		slowIsAcked := make(chan bool, 1)
+		go func() { slowIsAcked <- in.offer(t.Context(), 1) }()
+
+		require.Await(t, "the slow handler", almostExpired)
+		require.OK(t, require.Await(t, "the end of the waiting message", offerAll(t.Context(), 1, *in)))
+		require.Equal(t, "calls of the handler", s.outcome(t, "").Calls, 1)
+
+		line.Speak()
+		require.Await(t, "the end of the slow handler", slowIsAcked)
+	})
 }
 
 // cancelWhileWaiting cancels each message once it waits for a transaction, as a shutdown does.
