@@ -86,7 +86,8 @@ type ProcessConsumer struct {
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
 	// Running is the number of attempts in progress. LongestAttempt is the duration of the longest so far, and
-	// LongestEventID its event's id. With [WithTxTimeout], the wait for other handlers' connections does not count.
+	// LongestEventID its event's id. With [WithTxTimeout], the wait for other handlers' connections does not count if
+	// the consumer has had a success meanwhile.
 	Running        int
 	LongestAttempt time.Duration
 	LongestEventID string

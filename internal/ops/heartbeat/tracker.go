@@ -124,10 +124,23 @@ type Attempt struct {
 	began    time.Time
 	queued   *QueueTime
 	stored   bool
+
+	earlierSuccesses int64 // the consumer's successes when the attempt began
 }
 
-// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. The time
-// in queued does not count towards the attempt's duration. The caller must call End once.
+// lasted returns the attempt's duration so far. The wait behind other handlers does not count if the consumer has had a
+// success meanwhile. Without a success, other consumers may be starving it.
+func (a Attempt) lasted() time.Duration {
+	var backlog time.Duration
+	if a.consumer.Succeeded.Load() > a.earlierSuccesses {
+		backlog = a.queued.Total()
+	}
+
+	return time.Since(a.began) - backlog
+}
+
+// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. queued has
+// its waits behind other handlers. The caller must call End once.
 func (c *Consumer) Begin(eventID string, stored bool, queued *QueueTime) Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -146,6 +159,8 @@ func (c *Consumer) Begin(eventID string, stored bool, queued *QueueTime) Attempt
 		began:    time.Now(),
 		queued:   queued,
 		stored:   stored,
+
+		earlierSuccesses: c.Succeeded.Load(),
 	}
 	c.running[a] = struct{}{}
 
@@ -292,8 +307,7 @@ func (c *Consumer) observeLongestAttempt(s *ConsumerState) {
 	stallsBroker := false
 
 	for i, a := range slices.SortedFunc(maps.Keys(c.running), byNumber) {
-		queued := a.queued.Total()
-		lasted := time.Since(a.began) - queued
+		lasted := a.lasted()
 
 		if i == 0 || lasted > s.LongestAttempt {
 			s.LongestAttempt = lasted

@@ -40,6 +40,12 @@ func TestTheWaitBehindOtherHandlersIsNoPartOfAnAttempt(t *testing.T) {
 		queued.Start()
 		time.Sleep(time.Hour)
 
+		if s := c.observe(); s.LongestAttempt != time.Hour {
+			t.Errorf("while other consumers starve this consumer: got %+v", s)
+		}
+
+		c.Succeeded.Add(1)
+
 		running := c.Begin("running", false, new(QueueTime))
 		time.Sleep(time.Second)
 
