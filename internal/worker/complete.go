@@ -65,13 +65,13 @@ func (s *subscription) complete(c completion) {
 	again := c.Outcome == queue.Retry || c.Outcome == queue.Postponed
 	failed := again || c.Outcome == queue.Dead || c.Outcome == queue.Rejected || c.Outcome == queue.Undeliverable
 
-	hasError := c.err != nil
-	c.err = cmp.Or(c.err, errNacked)
-
 	// The message's last error also counts its crashes (see crashRecord). This attempt did not crash, so even a nack
 	// without an error has to replace that text.
 	clearsCrashes := failed && d.row.crashes != (crashRecord{})
-	if hasError || clearsCrashes {
+	replacesLastError := c.err != nil || clearsCrashes
+
+	c.err = cmp.Or(c.err, errNacked)
+	if replacesLastError {
 		c.Err = lastErrorOf(c.err)
 	}
 
@@ -237,7 +237,8 @@ func (s *subscription) completeBatch(batch []completion) {
 			return err
 		}
 
-		err := onShard(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+		waiting := s.life.working // wait out an outage for as long as the subscription may work
+		err := onShard(waiting, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
 		// If resharding has spread the batch over several shards, halve it until each part is on one shard.
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
@@ -344,7 +345,8 @@ func (c completion) historyWrite() queue.HistoryWrite {
 		records = append(records, r)
 	}
 
-	if kind, ok := historyKinds[c.Outcome]; ok && !errors.Is(c.err, errSuspect) {
+	onlyMarksSuspect := errors.Is(c.err, errSuspect) // no attempt has failed, see setAside
+	if kind, ok := historyKinds[c.Outcome]; ok && !onlyMarksSuspect {
 		r := queue.FailureRecord(kind, c.err)
 
 		reachedHandler := c.took > 0

@@ -17,12 +17,17 @@ func (s *Subscription) noteFailure(e *Entry) error {
 	q.failures++
 
 	holdsUpNoOther := len(q.entries) == 1
-	if s.warnedOfStall || holdsUpNoOther || s.window.room(len(e.source.entries)) {
+	sourceHasRoom := s.window.room(len(e.source.entries))
+
+	if s.warnedOfStall || holdsUpNoOther || sourceHasRoom {
 		return nil
 	}
 
 	for other := range e.source.entries {
-		if q := s.keys[other.key]; q == nil || q.failures < failuresOfAStall {
+		otherQueue := s.keys[other.key]
+
+		stalled := otherQueue != nil && otherQueue.failures >= failuresOfAStall
+		if !stalled {
 			return nil
 		}
 	}

@@ -20,8 +20,8 @@ type UnlessHeld struct {
 // Prepare implements [process.Claimer].
 func (u *UnlessHeld) Prepare(ctx context.Context) (err error) {
 	event := &u.attempt.Event
-	isFirstStatement := event.Former == nil // otherwise WithFormer claims the former identity first
-	u.holds, err = FindHolds(ctx, u.attempt.DB, []store.OrderingKey{u.Key}, event.ShardKey, isFirstStatement)
+	alone := event.Former == nil // otherwise WithFormer claims the former identity first, in the same transaction
+	u.holds, err = FindHolds(ctx, u.attempt.DB, []store.OrderingKey{u.Key}, event.ShardKey, alone)
 
 	return err
 }

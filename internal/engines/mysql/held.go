@@ -61,17 +61,19 @@ func (Engine) HeldQuery(order []store.OrderingKey, shardKey store.ShardKey) (str
 			isHeld(`r.n`), nil
 	}
 
+	keyAndRoute := keys
+
 	if shardKey != nil {
 		route, err := inlineArguments(` AND p.shard_key = ?`, withShardKey(shardKey))
 		if err != nil {
 			return "", fmt.Errorf("shard key: %w", err)
 		}
 
-		keys += route
+		keyAndRoute += route
 	}
 
 	return strings.Join([]string{
-		`(SELECT p.ordering_key ` + unfinishedOf + keys + ` LIMIT 1)`,
-		`(SELECT p.ordering_key ` + blockingOf + keys + ` LIMIT 1)`,
+		`(SELECT p.ordering_key ` + unfinishedOf + keyAndRoute + ` LIMIT 1)`,
+		`(SELECT p.ordering_key ` + blockingOf + keyAndRoute + ` LIMIT 1)`,
 	}, ` UNION ALL `), nil
 }

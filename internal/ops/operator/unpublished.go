@@ -135,7 +135,9 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 func (o *Operator) discardUnpublished(
 	ctx context.Context, c *queue.Change, keys []identity.Key, d Decision,
 ) (int, error) {
-	entries, locked, err := o.lockEntries(ctx, c, keys, false)
+	const readMessages = false
+
+	entries, locked, err := o.lockEntries(ctx, c, keys, readMessages)
 	if err != nil {
 		return 0, err
 	}
