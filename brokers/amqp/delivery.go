@@ -76,7 +76,7 @@ func (d *delivery) Nack() time.Duration {
 		bridge.LogError(d.logger, "rabbitmq-requeued", errRetainTimeout, d.fields.Add(d.Fields()))
 	}
 
-	if !d.closeRequeues.Load() {
+	if !d.closeRequeues.Load() { // otherwise the closing of the channel requeues the message, in order
 		d.logFailure("reject", d.delivered.Reject(true))
 	}
 

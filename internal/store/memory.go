@@ -46,9 +46,9 @@ func (tx *Tx) beginSQL(ctx context.Context, opts *sql.TxOptions) (err error) {
 	return nil
 }
 
-// withGrace runs a statement. In the inbox's own transactions on an in-memory database, the statement may outlast ctx
-// by lateness before it is interrupted, because some versions of modernc.org/sqlite give up a connection after an
-// interruption.
+// withGrace runs a statement. In the inbox's own transactions on an in-memory database, it interrupts the statement
+// only 250 ms ([lateness]) after ctx has ended, because some versions of modernc.org/sqlite give up a connection after
+// an interruption.
 func (tx *Tx) withGrace(ctx context.Context, run func(ctx context.Context) error) error {
 	if !tx.hasGrace || ctx.Done() == nil || ctx.Err() != nil {
 		return run(ctx)

@@ -81,6 +81,7 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 			blockage = "blocks " + describeBlockage(e)
 		}
 
+		// The last two cells have no heading, so formatTable prints them below the row.
 		return []string{
 			e.Key.String(), formatDuration(time.Since(e.DeadAt)), e.Event.ID,
 			e.Event.Consumer + ": " + why + ": " + e.LastError, blockage,

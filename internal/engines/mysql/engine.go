@@ -41,6 +41,7 @@ func (Engine) DefaultSchema() string { return "" }
 //   - {now} is the time of the statement, in UTC whatever the session's time zone is.
 //   - {keys}, {numbers} and {events} turn an argument that is a JSON array (see list) into a table r.
 //   - {rows} and {owned} join such a list, of row ids or of lease tokens, with the stored messages p.
+//   - [[...]] encloses a part that only [Sharded] keeps.
 //
 // STRAIGHT_JOIN reads the list first, in its order. Without it, the optimizer may scan a whole table. EXISTS has the
 // same risk, so statements use scalar subqueries instead.

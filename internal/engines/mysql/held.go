@@ -31,7 +31,8 @@ func isHeld(key string) string {
 // claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction,
 // and then replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A
 // held key fails like a duplicate. The server answers MIN from the index without making a plan, which halves the cost
-// of the test.
+// of the test. For that, each MIN names the column that follows the compared columns in its index. Only whether the
+// result is NULL matters.
 const claimOneUnlessHeld = `BEGIN NOT ATOMIC
 		DECLARE inbox_unfinished, inbox_blocking BIGINT;
 		SELECT MIN(p.requeued) INTO inbox_unfinished ` + unfinishedOf + `?;

@@ -181,7 +181,7 @@ func describeOverdue(first operator.Entry, paused []string) Finding {
 	consumer := identity.Printable(first.Event.Consumer)
 	topic := identity.Printable(first.Topic)
 
-	if slices.Contains(paused, consumer) {
+	if slices.Contains(paused, consumer) { // Pause accepts only names that Printable leaves unchanged
 		return Finding{
 			Name:    "paused",
 			Problem: fmt.Sprintf("consumer %q is paused while stored messages of topic %q are due", consumer, topic),

@@ -112,6 +112,7 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 		return nil, err
 	}
 
+	// Sort the oldest first, so that each consumer reports the error of its oldest event that has one.
 	slices.SortStableFunc(found, func(a, b unpublished) int { return cmp.Compare(a.Since, b.Since) })
 
 	sums := make(map[string]UnpublishedStats)
