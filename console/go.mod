@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20261229070527-70d684e201ce
+	github.com/watermill-inbox/inbox v0.0.0-20261229104809-58a1ddd7a4bb
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.46.1
 )
