@@ -219,8 +219,9 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 			entry, err := ib.detailedEntry(ctx, e, f)
 
 			wantsMore := yield(entry, err)
+			reachedLimit := f.Limit > 0 && found == f.Limit
 
-			return wantsMore && err == nil && found != f.Limit
+			return wantsMore && err == nil && !reachedLimit
 		}
 
 		err := f.check()

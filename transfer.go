@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -174,8 +175,13 @@ func (ib *Inbox) logFindings(check *registry.ImportCheck) {
 
 // asDelivered returns the identity that a delivery of the event would get.
 func (c *config) asDelivered(ev Event) Event {
-	if t, ok := identity.TimeOf(ev.ID); ok || c.eventTime == nil {
-		ev.Time = t
+	idTime, idHasTime := identity.TimeOf(ev.ID)
+
+	switch {
+	case idHasTime:
+		ev.Time = idTime
+	case c.eventTime == nil:
+		ev.Time = time.Time{}
 	}
 
 	ev.ID = c.normalizeID(ev.ID)

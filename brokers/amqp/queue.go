@@ -64,7 +64,7 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 
 	var firstRefusal error
 
-	compared := false // the server has compared a declaration with an existing queue
+	queueExists := false // the server has compared a declaration with an existing queue
 
 	for _, q := range []queue{want, classic} {
 		for range mostProperties {
@@ -77,16 +77,19 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 				firstRefusal = err
 			}
 
-			d, ok := parseDifference(err)
-			compared = compared || d.property != ""
-			if !ok {
+			d, hasCurrentValue := parseDifference(err)
+			if d.property != "" {
+				queueExists = true
+			}
+
+			if !hasCurrentValue {
 				break
 			}
 
 			q = q.with(d)
 		}
 
-		if !compared { // the queue may be missing, for example because the vhost has reached its limit of queues
+		if !queueExists { // the queue may be missing, for example because the vhost has reached its limit of queues
 			return queue{}, firstRefusal
 		}
 	}

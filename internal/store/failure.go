@@ -67,6 +67,7 @@ func classify(e evidence) verdict {
 		serverFailed = e.meaning == Outage || e.meaning == DiskFull
 		contended    = e.meaning == Conflict || e.meaning == Locked
 		mayBeOutage  = serverFailed || e.broken || e.network || e.timedOut || e.noTransaction
+		worthProbing = mayBeOutage || (e.ownStatement && e.meaning != Conflict)
 		fromInbox    = e.origin == FromInbox
 	)
 
@@ -77,16 +78,20 @@ func classify(e evidence) verdict {
 		return countAttempt
 	case !fromInbox && e.broken && e.reruns >= maxReruns:
 		return countAttempt
-	case e.probe == notProbed && (mayBeOutage || (e.ownStatement && e.meaning != Conflict)):
+	case e.probe == notProbed && worthProbing:
 		return probeFirst
-	case e.probe == unavailable, fromInbox && (mayBeOutage || e.meaning == Forbidden):
+	case e.probe == unavailable:
+		return holdMessage
+	case fromInbox && (mayBeOutage || e.meaning == Forbidden):
 		return holdMessage
 	case e.broken && serverFailed: // the server ended the connection, as it does in a restart
 		return holdMessage
 	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters):
 		// A probe can succeed on a full disk, so its success is no reason to blame the message.
 		return holdMessage
-	case fromInbox && contended, e.meaning == Locked, e.noTransaction:
+	case fromInbox && contended:
+		return excuseAttempt
+	case e.meaning == Locked, e.noTransaction:
 		return excuseAttempt
 	default:
 		return countAttempt

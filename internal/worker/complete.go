@@ -299,8 +299,10 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	switch c.Outcome {
 	case queue.Done:
 		switch {
-		case committed, c.stage == attempt.Skipped, c.isAckedFailure() && s.calls.has(attempt.PoisonQueue):
-			// There is nothing more to report. warnOfPoisonQueue reports a failure that a poison queue has acked.
+		case committed, c.stage == attempt.Skipped:
+			// There is nothing more to report.
+		case c.isAckedFailure() && s.calls.has(attempt.PoisonQueue):
+			// warnOfPoisonQueue reports a failure that a poison queue has acked.
 		case c.isAckedFailure():
 			s.host.Advice.WarnAlways(advice.ForgottenFailure, c.err, d.Event.LogFields())
 		default:

@@ -32,7 +32,13 @@ func hashProgram(path string) uint32 {
 // consumer. The last condition cannot be checked just after a database outage, when even live processes have no recent
 // heartbeat, so mayAdopt then returns false.
 func (p *pass) mayAdopt(consumer string) bool {
-	return !p.HasPlugin() && program() != 0 && !heartbeat.IsRun(p.processes, consumer) && p.DB.Outages.SinceOutage() > 0
+	if p.HasPlugin() || program() == 0 || heartbeat.IsRun(p.processes, consumer) {
+		return false
+	}
+
+	othersHadTimeToRecover := p.DB.Outages.SinceOutage() > 0
+
+	return othersHadTimeToRecover
 }
 
 // readProcesses renews p.processes if they are older than a heartbeat.

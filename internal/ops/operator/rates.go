@@ -71,7 +71,7 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 		return err
 	}
 
-	full := truncatedParts(counts, limit)
+	truncated := truncatedParts(counts, limit)
 
 	for _, c := range counts {
 		r := rates[c.Consumer]
@@ -80,11 +80,13 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 			rates[c.Consumer] = r
 		}
 
-		r.Estimated = r.Estimated || len(full) > 0 // the unread events may belong to any consumer
+		r.Estimated = r.Estimated || len(truncated) > 0 // the unread events may belong to any consumer
 
-		if last, ok := full[spanPart{c.Span, c.Timed}]; ok {
+		if last, ok := truncated[spanPart{c.Span, c.Timed}]; ok {
 			span := spans[c.Span]
-			c.Events = c.Events * int64(span.To-span.From) / max(int64(last-span.From), 1)
+			wholeTime := int64(span.To - span.From)
+			coveredTime := max(int64(last-span.From), 1)
+			c.Events = c.Events * wholeTime / coveredTime
 		}
 
 		r.Minutes[c.Span] += c.Events

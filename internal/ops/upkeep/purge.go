@@ -44,8 +44,10 @@ const manualPurgeInterval = 20 * time.Minute
 
 // Purge deletes rows of events that were processed longer than age ago.
 func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
+	const dropsPartitions = false
+
 	err = catchPanic(func() (err error) {
-		rows, err = u.purgeTables(ctx, age, manualPurgeInterval, false)
+		rows, err = u.purgeTables(ctx, age, manualPurgeInterval, dropsPartitions)
 
 		return err
 	})
@@ -194,7 +196,10 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 		from = page[len(page)-1].Key
 		p.reportProgress(from)
 
-		if len(page) < maxPurged || (expired == 0 && from.Compare(p.until) >= 0) {
+		isLastPage := len(page) < maxPurged
+		reachedYoungEvents := expired == 0 && from.Compare(p.until) >= 0
+
+		if isLastPage || reachedYoungEvents {
 			return nil
 		}
 	}
@@ -284,7 +289,9 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true)
+			const withMessages = true
+
+			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, withMessages)
 			if err == nil {
 				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
 			}
@@ -370,7 +377,9 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 				return nil, err
 			}
 
-			entries, err := operator.For(u.DB).Entries(ctx, tx, operator.KeysOf(dead), false)
+			const withMessages = false
+
+			entries, err := operator.For(u.DB).Entries(ctx, tx, operator.KeysOf(dead), withMessages)
 			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })
 
 			return operator.KeysOfEntries(entries), err
@@ -403,9 +412,11 @@ const (
 
 // findStale reports events that were received a while ago and are neither processed nor dead.
 func (u *Upkeep) findStale(ctx context.Context) error {
+	const brief = true
+
 	var entries []operator.Entry
 
-	err := operator.For(u.DB).Each(ctx, operator.Unprocessed, store.Position{}, true, func(e operator.Entry) bool {
+	err := operator.For(u.DB).Each(ctx, operator.Unprocessed, store.Position{}, brief, func(e operator.Entry) bool {
 		if time.Since(e.ReceivedAt) <= staleAge {
 			return false // all following events are even younger
 		}

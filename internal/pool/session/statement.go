@@ -133,17 +133,23 @@ func (st statement) handleFailure(err error) error {
 		s.failForRetry(err)
 	case st.savepoint != nil:
 		_ = s.rollBack(st.savepoint) // a failed rollback fails the session
-	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
-		s.abortedBy = err
 	case canAbort && dialect.AbortsTx(err):
-		if st.scope.savepoint.abortedBy == nil {
-			st.scope.savepoint.abortedBy = err
-		}
+		st.scope.noteAbort(err)
 	default:
 		s.noteFailedStatement()
 	}
 
 	return err
+}
+
+// noteAbort records that err has aborted the scope's savepoint or, without a savepoint, the whole transaction.
+func (sc *Scope) noteAbort(err error) {
+	switch {
+	case sc.savepoint == nil:
+		sc.session.abortedBy = err
+	case sc.savepoint.abortedBy == nil: // keep the first error
+		sc.savepoint.abortedBy = err
+	}
 }
 
 // sessionLocks tracks locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are
@@ -208,7 +214,8 @@ func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 	s := sc.session
 
 	for _, table := range tables {
-		if (sc.savepoint != nil || !table.Dropped) && !slices.Contains(s.staging, table) {
+		needsClearing := !table.Dropped || sc.savepoint != nil
+		if needsClearing && !slices.Contains(s.staging, table) {
 			s.staging = append(s.staging, table)
 		}
 	}
@@ -218,7 +225,12 @@ func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 // another transaction of the user is open, which may still need its rows.
 func (s *Session) clearStaging(sp *savepoint) error {
 	dialect, ok := s.dialect.(stager)
-	if !ok || !sp.ofBeginTx || s.outermostBeginTx() != sp || sp != s.innermost() {
+	if !ok || !sp.ofBeginTx {
+		return nil
+	}
+
+	isOnlyOpenTx := sp == s.outermostBeginTx() && sp == s.innermost()
+	if !isOnlyOpenTx {
 		return nil
 	}
 
