@@ -155,6 +155,7 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 				return
 			}
 
+			// Add also converts the id to lower case if it is a UUID and its consumer uses WithKnownProducers.
 			imported := check.Add(identity.Event(ib.asDelivered(ev)))
 			if !yield(Event(imported), nil) {
 				return
@@ -180,7 +181,7 @@ func (c *config) asDelivered(ev Event) Event {
 	switch {
 	case idHasTime:
 		ev.Time = idTime
-	case c.eventTime == nil:
+	case c.eventTime == nil: // the given time counts only with WithEventTime
 		ev.Time = time.Time{}
 	}
 

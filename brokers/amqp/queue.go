@@ -67,9 +67,9 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 	queueExists := false // the server has compared a declaration with an existing queue
 
 	for _, q := range []queue{want, classic} {
-		for range mostProperties {
+		for range mostProperties { // each round corrects one property of q
 			err := declare(q)
-			if !hasCode(err, amqp.PreconditionFailed) {
+			if !hasCode(err, amqp.PreconditionFailed) { // accepted, or failed for another reason
 				return q, err
 			}
 
@@ -94,7 +94,7 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 		}
 	}
 
-	return queue{}, nil
+	return queue{}, nil // the queue exists, but its properties are unknown
 }
 
 // with returns a copy of the queue in which the differing property has the server's value.
@@ -107,6 +107,7 @@ func (q queue) with(d difference) queue {
 	case d.property == "auto_delete":
 		q.autoDelete = d.current == true
 	case d.property == amqp.QueueTypeArg && d.current != amqp.QueueTypeQuorum:
+		// The default case sets the type quorum, which keeps the delivery limit.
 		q.arguments[amqp.QueueTypeArg] = d.current
 		if d.current == nil { // RabbitMQ 3 does not record the default type
 			q.arguments[amqp.QueueTypeArg] = amqp.QueueTypeClassic

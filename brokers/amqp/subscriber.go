@@ -66,13 +66,15 @@ func NewSubscriber(
 	if set.Prefetch == 0 {
 		set.Prefetch = prefetch.DefaultPrefetch
 
+		// Watermill's ready-made configurations all set 1, so 1 does not show that the user has chosen it.
 		if count := config.Consume.Qos.PrefetchCount; count > 1 {
 			set.Prefetch = count
 		}
 	}
 
-	// This configuration asks for the order of the whole queue. A failing message keeps its place only if it is retried
-	// in this process, which needs an ordering key (see delivery.retain). So all messages get the same key.
+	// A single active consumer with a prefetch of 1 asks for the order of the whole queue. A failing message keeps its
+	// place only if it is retried in this process, which needs an ordering key (see delivery.retain). So all messages
+	// get the same key.
 	singleActive, _ := config.Queue.Arguments[amqp.SingleActiveConsumerArg].(bool)
 	if singleActive && set.Prefetch == 1 && set.OrderingKey == nil {
 		set.OrderingKey = func(*message.Message) string { return "all" }

@@ -9,8 +9,10 @@ import (
 )
 
 // SubscribeWithReadiness calls subscribe. The function ready returns nil while the subscription can receive messages,
-// and heartbeats report its result for the subscription's consumers. The messages' contexts must have the values of the
-// context that subscribe gets.
+// and heartbeats report its result for the subscription's consumers.
+//
+// ready reaches the inbox as a value of the context that subscribe gets. So subscribe must give each message a context
+// with that context's values.
 func SubscribeWithReadiness(
 	ctx context.Context, topic string, ready func(context.Context) error,
 	subscribe func(ctx context.Context, topic string) (<-chan *message.Message, error),

@@ -82,7 +82,7 @@ func classify(e evidence) verdict {
 		return probeFirst
 	case e.probe == unavailable:
 		return holdMessage
-	case fromInbox && (mayBeOutage || e.meaning == Forbidden):
+	case fromInbox && (mayBeOutage || e.meaning == Forbidden): // even after a successful probe
 		return holdMessage
 	case e.broken && serverFailed: // the server ended the connection, as it does in a restart
 		return holdMessage
@@ -91,7 +91,7 @@ func classify(e evidence) verdict {
 		return holdMessage
 	case fromInbox && contended:
 		return excuseAttempt
-	case e.meaning == Locked, e.noTransaction:
+	case e.meaning == Locked, e.noTransaction: // whatever the origin
 		return excuseAttempt
 	default:
 		return countAttempt

@@ -237,7 +237,9 @@ func (s *subscription) completeBatch(batch []completion) {
 			return err
 		}
 
-		waiting := s.life.working // wait out an outage for as long as the subscription may work
+		// onShard takes one context for waiting out an outage, and one for the write. Here both last for as long as the
+		// subscription may work.
+		waiting := s.life.working
 		err := onShard(waiting, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
 		// If resharding has spread the batch over several shards, halve it until each part is on one shard.
 		if errors.Is(err, store.ErrResharded) {
@@ -282,6 +284,7 @@ func (s *subscription) completeBatch(batch []completion) {
 // subscription no longer had the lease.
 func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	d := c.delivery
+	// A message that no handler got also counts as committed, see completeUnhandled.
 	committed := c.stage == attempt.Processed || c.stage == attempt.Publishing
 
 	if !owned {

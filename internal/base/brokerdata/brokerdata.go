@@ -19,8 +19,8 @@ type field struct {
 
 var fields []field
 
-// Register makes the value of a context key part of stored messages. T must survive a round trip through JSON. name is
-// stored data. Call Register only from an init function.
+// Register makes the value of a context key part of stored messages. T must survive a round trip through JSON. The
+// value is stored under name, so name must never change. Call Register only from an init function.
 func Register[T any](name string, key any) {
 	fields = append(fields, field{name: name, key: key, decode: func(encoded json.RawMessage) (any, error) {
 		var value T
@@ -42,7 +42,7 @@ func Encode(ctx context.Context) []byte {
 
 	for _, f := range fields {
 		if value := ctx.Value(f.key); value != nil {
-			// Marshal fails for a producer's timestamp after the year 9999.
+			// Leave out a value that cannot be encoded, such as a producer's timestamp after the year 9999.
 			if encoded, err := json.Marshal(value); err == nil {
 				values[f.name] = encoded
 			}

@@ -12,9 +12,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Another service on the same tables may use a publisher's name for another broker. So a process resends only the
-// outputs of its own consumers. Without inbox.Plugin it does not know them before their first message, so it falls back
-// on the name of the program that has saved the outputs.
+// This file decides which process resends an event's outputs.
+//
+// Two services on the same tables may use one publisher name for different brokers, so a process resends only the
+// outputs of its own consumers. Without inbox.Plugin, a process learns of a consumer only with its first message. Until
+// then it may "adopt" the consumer's outputs, if the same program has saved them.
 
 // program identifies this process's main package. It is 0 if the package has no name of its own.
 var program = sync.OnceValue(func() uint32 { return hashProgram(heartbeat.Program()) })
@@ -36,6 +38,7 @@ func (p *pass) mayAdopt(consumer string) bool {
 		return false
 	}
 
+	// SinceOutage is negative until other processes have had time to notice the end of the last outage.
 	othersHadTimeToRecover := p.DB.Outages.SinceOutage() > 0
 
 	return othersHadTimeToRecover

@@ -7,16 +7,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It sets
-// lock_timeout to the milliseconds in the claim's CTE "requested", unless they are 0. It sets at most half of
-// deadlock_timeout, so that a batch normally gives way before the server chooses another transaction as a deadlock's
-// victim.
+// setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It sets the
+// server's lock_timeout to the milliseconds in the column requested.lock_timeout of the claim's CTE, unless they are 0.
+// It sets at most half of deadlock_timeout (500 ms for each of its seconds), so that a batch normally gives way before
+// the server chooses another transaction as a deadlock's victim.
 const setLockTimeout = `COALESCE((SELECT set_config('lock_timeout',
 		least(lock_timeout, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)
 	FROM requested WHERE lock_timeout > 0), '0')`
 
-// RunDeferred runs the triggers that would otherwise run in the commit. Like a thorough IsOpen, it reports whether this
-// is still the transaction that has claimed the events.
+// RunDeferred runs the triggers that would otherwise run in the commit, so that a batch can time them against its lock
+// timeout before it commits. It also reports whether this is still the transaction that has claimed the events, as
+// [Engine.IsOpen] does if its argument thorough is set.
 func (Engine) RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error) {
 	const runDeferred = `SET CONSTRAINTS ALL IMMEDIATE`
 

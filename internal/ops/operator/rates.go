@@ -82,6 +82,7 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 
 		r.Estimated = r.Estimated || len(truncated) > 0 // the unread events may belong to any consumer
 
+		// The events that were read cover only the start of the span, so extrapolate to the whole span.
 		if last, ok := truncated[spanPart{c.Span, c.Timed}]; ok {
 			span := spans[c.Span]
 			wholeTime := int64(span.To - span.From)

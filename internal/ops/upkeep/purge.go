@@ -140,7 +140,11 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		return err
 	}
 
-	// The scan of the past stops at p.until. A second scan finds expired events that are dated in the future.
+	// Each table is scanned three times:
+	//   - the keys that contain a time, from the oldest key to about p.until;
+	//   - the keys that are dated in the future, whose events can also have been processed long ago;
+	//   - the keys without a time.
+	// The recent keys between the first two scans are skipped, because their events are unlikely to have expired.
 	future := identity.FirstKeyAt(p.began.Add(clockSkew))
 
 	for _, table := range tables {
@@ -169,7 +173,7 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 
 // purgeTimed deletes events whose keys contain a time, the oldest first, from a key on. Unprocessed and recently
 // processed events stay, and the next pass reads them again. It stops at the first batch that reaches p.until and has
-// no expired event.
+// no expired event. A scan that starts beyond p.until thus stops at its first batch without an expired event.
 func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
 	for {
 		var (
@@ -279,7 +283,7 @@ func (u *Upkeep) archiveAndDelete(
 	var entries []operator.Entry
 
 	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
-		n = 0
+		n = 0 // Within may repeat this function
 
 		keys, err := find(tx)
 		if err != nil || len(keys) == 0 {

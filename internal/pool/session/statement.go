@@ -16,13 +16,14 @@ type statement struct {
 	ctx       context.Context
 	scope     *Scope
 	savepoint *savepoint // the statement's own savepoint, or nil; see Handler.GuardsStatements
-	sent      bool       // the server runs it, so its success shows that the transaction is not aborted
+	sent      bool       // false for Scope.Use, whose success does not show that the server accepts statements
 
 	effects  sqltext.Effects
 	mayWrite bool
 }
 
-// start checks that a query may run, and records its effects before it is sent. The scope must have the turn.
+// start checks that a query may run, and records its effects before it is sent. Call it only after
+// Scope.awaitTurn, which waits until the scope may use the connection.
 func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any) (st statement, err error) {
 	if err := sc.session.checkControl(query); err != nil {
 		return st, err
@@ -76,6 +77,7 @@ func (sc *Scope) newStatement(ctx context.Context) (st statement, err error) {
 	st = statement{ctx: ctx, scope: sc, sent: true}
 
 	if sc.savepoint == nil && sc.handler.GuardsStatements() {
+		// It always counts as having written, so that Session.rollBack never merely releases it.
 		st.savepoint = &savepoint{ctx: context.Background(), wrote: true}
 		err = sc.session.push(st.savepoint)
 	}
@@ -194,7 +196,8 @@ func (st statement) noteFailedLock() {
 type sessionReverter interface{ RevertsSession() }
 
 // noteSessionChange is called before a statement that changes the session. Even a failed statement may have made its
-// change.
+// change. If a rollback cannot undo the change, it counts as a leftover on the connection unless the transaction
+// commits; see store.Leftovers.
 func (s *Session) noteSessionChange() {
 	if _, reverts := s.dialect.(sessionReverter); !reverts {
 		s.tx.Leftovers.AddUnlessCommitted()
