@@ -395,7 +395,7 @@ func (ib *Inbox) openJoined() *sql.DB {
 // commits at once, and again in each attempt. It fails within seconds if it needs a lock that the handler holds, even
 // through a foreign key; on SQLite, every write does. Behind Vitess or a proxy that pools transactions, it waits until
 // its own timeout instead. So record failed attempts in a middleware before [Inbox.Middleware], after the handler has
-// returned.
+// returned. Use the pool and a new context there.
 func WithoutTx(ctx context.Context) context.Context {
 	return attempt.Detach(ctx)
 }

@@ -374,9 +374,9 @@ const (
 	PartLastError Part = operator.PartLastError // the last error of an event that was given up, see [Entry].Resolution
 )
 
-// SearchMessages finds events by their content, for example by an order number or for an erasure request. It searches
-// unprocessed messages, then dead letters, then originals and steps, and then outputs. Messages are returned newest
-// first.
+// SearchMessages finds events by their stored content, for example by an order number or for an erasure request. It
+// searches unprocessed messages, then dead letters, then originals and steps, and then outputs. Messages are returned
+// newest first.
 //
 // Its cost is bounded: one call scans about 5,000 rows. On PostgreSQL and SQLite it also reads the index of unprocessed
 // messages. Unless next is empty, rows remain, even if this call has found nothing. Pass next as the Cursor of another

@@ -45,8 +45,8 @@ func New(t testing.TB, opts ...inbox.Option) *Env {
 }
 
 // NewWith returns an inbox on an existing database, for example a PostgreSQL schema that only this test uses. It
-// creates the inbox's tables, which [inbox.WithTable] can name, and does not drop them. The pool must allow at least
-// two connections.
+// creates the inbox's tables, which [inbox.WithTable] can name, and does not drop them. The pool needs at least two
+// connections; with [inbox.Once], fewer than nine slow [RequireOnce] down.
 func NewWith(t testing.TB, db *sql.DB, dialect inbox.Dialect, opts ...inbox.Option) *Env {
 	t.Helper()
 
