@@ -133,14 +133,14 @@ var (
 var (
 	_ = failure("rabbitmq-weak-queue",
 		"Using an existing queue that weakens a guarantee",
-		"move to a new queue as docs/brokers.md describes")
+		"move to a new queue")
 	_ = failure("rabbitmq-delivery-limit",
 		"RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter exchange",
 		"fix the handler, republish the message, and move to the preset's queue")
 	_ = failure("rabbitmq-requeued",
 		"Requeuing a failing message, which a quorum queue may reorder or drop",
 		"fix the handler, and use NewDurableSubscriber, or a new quorum queue "+
-			"with x-delivery-limit 1000000000 in Config.Queue.Arguments")
+			"with x-delivery-limit 2147483647 in Config.Queue.Arguments")
 	_ = failure("rabbitmq-queue-recreated",
 		"Created the queue again, without its messages",
 		"republish the messages that it had or missed")
@@ -176,7 +176,7 @@ var (
 		"check for an unclean leader election or a recreated topic")
 	_ = failure("kafka-topic-recreated",
 		"Reading the topic again from its start",
-		"if event ids are offsets, give the new topic a new inbox.WithSource")
+		"if event ids are offsets, stop the service, and give the topic a new inbox.WithSource")
 	_ = failure("kafka-request-failed",
 		"A request to Kafka has failed, and the subscription keeps trying",
 		"check the brokers if this repeats")

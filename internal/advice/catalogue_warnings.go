@@ -120,8 +120,9 @@ var (
 		"Inbox is keeping a transaction and its locks open for a slow handler",
 		"use store-then-process (Inbox.Subscriber with inbox.InTx, without Inbox.Middleware)")
 	UnpingedHandler = warning("unpinged-handler",
-		"Inbox cannot ping the transaction of a slow handler that uses TxFromContext, so the server may end it as idle",
-		"use ib.DB() instead")
+		"Inbox cannot ping the transaction of a slow handler that uses InTx or TxFromContext, "+
+			"so the server may end it as idle",
+		"do slow work first, or use ib.DB() under Inbox.Middleware")
 	BlockingHandler = guess("blocking-handler",
 		"Inbox has rolled back the transaction of a handler that was waiting while others waited for that transaction",
 		"look for a mutex that the handler shares with them, or a statement outside its transaction; "+
@@ -256,7 +257,7 @@ var (
 		"check their effects, and make WithShardKey return the same key for every delivery")
 	ForbiddenUpkeep = warning("forbidden-upkeep",
 		"Inbox may not write to its upkeep table, so this process handles messages but does no upkeep",
-		"grant its role the privileges to insert into and update that table")
+		"allow this role to insert into and update that table")
 )
 
 // Conflicts with an earlier process. The registry stores these texts, and Inbox.Check shows them after the consumer's
