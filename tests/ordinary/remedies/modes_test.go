@@ -1,0 +1,424 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/sony/gobreaker"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// TestOtherModes has the advice that differs under AddHandler or Subscriber.
+func TestOtherModes(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "moving handlers that share a consumer",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"keep their own names and declare the former identity"},
+		run:     moveHandlersOfOneConsumer,
+		problem: "2 effects, 2 repeated, 0 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "moving a named consumer to Subscriber",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"unless you use `WithConsumer`"},
+		run:     moveConsumerToSubscriber,
+		problem: "1 effects, 1 repeated, 0 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "beginning a transaction under AddHandler",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"wrap the handler's function in that middleware instead of adding it to the router"},
+		run:     beginUnderAddHandler,
+		problem: "once: false",
+		want:    "once: true",
+	}, {
+		name:    "asking for SERIALIZABLE in a middleware",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"If it asks for SERIALIZABLE, pass `WithConsumerTxOptions`."},
+		run:     beginSerializable,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "replacing returned messages under AddHandler",
+		page:    "docs/outputs.md",
+		quotes:  []string{"Under `AddHandler`, wrap the handler function in it instead."},
+		run:     replaceOutputsUnderAddHandler,
+		problem: "2 invoices",
+		want:    "1 invoices",
+	}, {
+		name:    "correlating an outbox's messages under AddHandler",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"or changes returned messages"},
+		run:     correlateUnderAddHandler,
+		problem: "correlated: false",
+		want:    "correlated: true",
+	}, {
+		name:    "nesting InTx under Subscriber",
+		page:    "docs/outputs.md",
+		quotes:  []string{"Under `Subscriber`, nest it in the final `InTx`."},
+		run:     undoUnderSubscriber,
+		problem: "8 rows",
+		want:    "15 rows",
+	}, {
+		name:    "counting after the commit under Subscriber",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Call `AfterCommit` inside `InTx`, or it only returns false."},
+		run:     countUnderSubscriber,
+		problem: "0 counted",
+		want:    "2 counted",
+	}, {
+		name:    "recording errors before the middleware",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"Add it before `ib.Middleware`, or `ErrSkip` commits the writes."},
+		run:     skipBehindRecordErrors,
+		problem: allOnce,
+		want:    "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "skipping events behind a breaker",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"Under `Subscriber`, let `IsSuccessful` accept `ErrSkip`."},
+		run:     skipBehindABreaker,
+		problem: "opened: true",
+		want:    "opened: false",
+	}, {
+		name:    "finishing an old dead letter by hand",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"If so, do the handler's remaining steps by hand, and discard it instead."},
+		run:     resolveAfterTheKeyExpired,
+		problem: "2 payments, 1 receipts",
+		want:    "1 payments, 1 receipts",
+	}})
+}
+
+func withSharedConsumer() inbox.Option {
+	return inbox.WithConsumer(func(*message.Message) string { return "shop" })
+}
+
+func moveHandlersOfOneConsumer(t *testing.T, s *shop) string {
+	events := map[string]*message.Message{"billing": newOrder(0), "shipping": newOrder(1)}
+	serve := func(s *shop, add func(name string, source running.Broker)) {
+		sources := make(map[string]running.Broker)
+		for name := range events {
+			sources[name] = running.NewBroker()
+			add(name, sources[name])
+		}
+
+		stop := s.run()
+		defer stop()
+
+		for name, event := range events {
+			sources[name].Deliver(t, event.Copy())
+		}
+	}
+
+	s.open(withSharedConsumer())
+	serve(s, func(name string, source running.Broker) { s.router.AddConsumerHandler(name, name, source, s.charge) })
+
+	opts := []inbox.Option{withSharedConsumer()}
+	if s.follows {
+		opts = append(opts, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+			_, moved := events[ev.Consumer]
+			ev.Consumer = "shop"
+
+			return ev, moved
+		}))
+	}
+
+	next := newShop(t, s.db, s.follows)
+	next.open(opts...)
+	next.skipRetryingMiddlewares()
+	serve(next, func(name string, source running.Broker) {
+		_, err := next.ib.AddConsumerHandler(next.router, name, name, source, next.charge, inbox.WithoutOrder())
+		require.OK(t, err)
+	})
+
+	return next.summaryAfterRetries()
+}
+
+func moveConsumerToSubscriber(t *testing.T, s *shop) string {
+	order := newOrder(0)
+
+	s.open(withSharedConsumer())
+	stop := s.start(s.charge)
+	s.deliver(order)
+	stop()
+
+	name := "billing"
+	if s.follows {
+		name = "shop"
+	}
+
+	next := newShop(t, s.db, s.follows)
+	next.open(withSharedConsumer())
+	next.skipRetryingMiddlewares()
+
+	sub, err := next.ib.Subscriber(name, next.source)
+	require.OK(t, err)
+	next.router.AddConsumerHandler(name, "orders", sub, next.charge)
+	next.run()
+	next.deliver(order)
+
+	return next.summaryAfterRetries()
+}
+
+// chargeInOwnTx is a middleware that charges in a transaction of ib.DB, which it commits after the handler.
+func (s *shop) chargeInOwnTx(opts *sql.TxOptions) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			return nil, s.inLayersTx(msg.Context(), opts, func(tx *sql.Tx) error {
+				if err := s.pool.WriteEffect(msg.Context(), tx, string(msg.Payload)); err != nil {
+					return err
+				}
+
+				_, err := h(msg)
+
+				return err
+			})
+		}
+	}
+}
+
+func doNothing(*message.Message) ([]*message.Message, error) { return nil, nil }
+
+func beginUnderAddHandler(_ *testing.T, s *shop) string {
+	var handle message.HandlerFunc = doNothing
+
+	s.open()
+	s.skipRetryingMiddlewares()
+
+	if s.follows {
+		handle = s.chargeInOwnTx(nil)(handle)
+	} else {
+		s.middlewares = append(s.middlewares, s.chargeInOwnTx(nil))
+	}
+
+	s.addRetriedBilling(fixture.WithoutOutputs(handle))
+	s.run()
+
+	order := newOrder(0)
+	for range 2 {
+		s.deliver(order)
+		s.awaitNothingUnfinished()
+	}
+
+	return fmt.Sprint("once: ", s.summary() == "1 effects, 0 repeated, 0 poisoned")
+}
+
+func beginSerializable(_ *testing.T, s *shop) string {
+	strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
+
+	if s.follows {
+		s.open(inbox.WithConsumerTxOptions("billing", strict))
+	} else {
+		s.open()
+	}
+
+	guideInsert(s, s.chargeInOwnTx(strict), false)
+	s.start(fixture.WithoutOutputs(doNothing))
+
+	for number := range orders {
+		s.deliver(newOrder(number))
+	}
+
+	return s.summary()
+}
+
+// startReturningBehind runs an AddHandler that returns an invoice, and has m around its function or on the router.
+func (s *shop) startReturningBehind(m message.HandlerMiddleware) (stop func()) {
+	s.t.Helper()
+
+	handle := func(msg *message.Message) ([]*message.Message, error) {
+		return []*message.Message{newOutputOf(msg)}, nil
+	}
+
+	s.skipRetryingMiddlewares()
+
+	if s.follows {
+		handle = m(handle)
+		m = fixture.PlainOnly(m)
+	}
+
+	s.middlewares = append(s.middlewares, m)
+
+	_, err := s.ib.AddHandler(s.router, "billing", "orders", s.source, "invoices", s.events, handle, inbox.WithoutOrder())
+	require.OK(s.t, err)
+
+	return s.run()
+}
+
+func replaceOutputsUnderAddHandler(_ *testing.T, s *shop) string {
+	s.open()
+	s.startReturningBehind(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			outputs, err := h(msg)
+			for i, output := range outputs {
+				outputs[i] = message.NewMessage(watermill.NewUUID(), output.Payload)
+			}
+
+			return outputs, err
+		}
+	})
+
+	order := newOrder(0)
+	s.deliver(order)
+	s.deliver(order)
+
+	return fmt.Sprint(s.broker.distinct("invoices"), " invoices")
+}
+
+func correlateUnderAddHandler(_ *testing.T, s *shop) string {
+	outbox := new(broker)
+
+	s.open(inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { return outbox, nil }))
+	s.startReturningBehind(middleware.CorrelationID)
+
+	order := newOrder(0)
+	s.deliver(order)
+	id := middleware.MessageCorrelationID(outbox.messages("invoices")[0])
+
+	return fmt.Sprint("correlated: ", id == middleware.MessageCorrelationID(order))
+}
+
+// undoUnderSubscriber writes a bonus and then a charge. It undoes the bonus of order 0.
+func undoUnderSubscriber(t *testing.T, s *shop) string {
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		ctx := msg.Context()
+		bonusAndCharge := func(*sql.Tx) error {
+			err := inbox.InTx(ctx, func(*sql.Tx) error {
+				return s.refusingOrderZero(func(context.Context) error { return errOrderZero })(msg)
+			})
+			if err != nil && !errors.Is(err, errOrderZero) {
+				return err
+			}
+
+			return inbox.InTx(ctx, func(*sql.Tx) error { return s.charge(msg) })
+		}
+
+		if s.follows {
+			return inbox.InTx(ctx, bonusAndCharge)
+		}
+
+		return bonusAndCharge(nil)
+	})
+	s.run()
+	s.storedDay()
+
+	return fmt.Sprint(s.db.Count(t, "effects"), " rows")
+}
+
+func countUnderSubscriber(t *testing.T, s *shop) string {
+	var counter atomic.Int64
+
+	count := func(msg *message.Message) error {
+		inbox.AfterCommit(msg.Context(), func(context.Context) { counter.Add(1) })
+
+		return nil
+	}
+
+	s.openForSlowHandler()
+
+	if s.follows {
+		s.addSlowHandler(s.callThenWrite(fixture.WithoutOutputs(doNothing), count))
+	} else {
+		s.addSlowHandler(s.callThenWrite(count, s.charge))
+	}
+
+	stop := s.run()
+	s.deliver(newOrder(0), newOrder(1)) // no outage, which may drop the functions
+	s.db.AwaitEmptyQueue(t)
+	stop() // waits for the handlers, which count after their commit
+
+	return fmt.Sprint(counter.Load(), " counted")
+}
+
+func skipBehindRecordErrors(t *testing.T, s *shop) string {
+	s.open()
+	s.skipRetryingMiddlewares()
+	guideInsert(s, inbox.RecordErrors, s.follows)
+
+	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
+	require.OK(t, err)
+
+	skip := func(context.Context) error { return inbox.ErrSkip }
+	s.router.AddConsumerHandler("billing", "orders", sub, s.troubled(s.refusingOrderZero(skip)))
+	s.run()
+	s.storedDay()
+
+	return s.summary()
+}
+
+func skipBehindABreaker(_ *testing.T, s *shop) string {
+	var opened atomic.Bool
+
+	settings := gobreaker.Settings{
+		Timeout:       10 * time.Millisecond,
+		OnStateChange: func(string, gobreaker.State, gobreaker.State) { opened.Store(true) },
+	}
+	if s.follows {
+		settings.IsSuccessful = func(err error) bool { return err == nil || errors.Is(err, inbox.ErrSkip) }
+	}
+
+	s.openForSlowHandler()
+	s.addSlowHandler(func(*message.Message) error { return inbox.ErrSkip }).
+		AddMiddleware(middleware.NewCircuitBreaker(settings).Middleware)
+	s.run()
+	s.storedDay()
+
+	return fmt.Sprint("opened: ", opened.Load())
+}
+
+// resolveAfterTheKeyExpired has a payment whose answer was lost, at a provider that no longer knows its key.
+func resolveAfterTheKeyExpired(t *testing.T, s *shop) string {
+	var payments atomic.Int64
+
+	pay := func(msg *message.Message) error {
+		_, err := inbox.Once(msg.Context(), "charge", func(ctx context.Context) ([]byte, error) {
+			if payments.Add(1) == 1 {
+				return nil, inbox.Reject(ctx, errors.New("the answer is lost"))
+			}
+
+			return []byte("receipt"), nil
+		})
+
+		return err
+	}
+
+	s.expected = deadLetterLines
+	s.openForSlowHandler()
+	s.addSlowHandler(s.callThenWrite(pay, s.charge))
+	s.run()
+
+	order := newOrder(0)
+	s.deliver(order)
+	letter := testdb.AwaitDead(t, s.ib, 1)[0]
+
+	resolve := s.ib.Requeue
+	if s.follows {
+		require.OK(t, s.write(t.Context(), "0"))
+
+		resolve = s.ib.Discard
+	}
+
+	_, err := resolve(t.Context(), letter.Key)
+	require.OK(t, err)
+	s.deliver(order)
+	s.awaitNothingUnfinished()
+
+	return fmt.Sprintf("%d payments, %d receipts", payments.Load(), s.db.Count(t, "effects"))
+}
