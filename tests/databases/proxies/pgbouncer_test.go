@@ -29,6 +29,7 @@ var unprepared = []struct {
 }{
 	{"lib pq", testdb.PQ, "", false},
 	{"lib pq with binary_parameters", testdb.PQ, "&binary_parameters=yes", true},
+	{"pgx with cache_describe", testdb.PGX, "&default_query_exec_mode=cache_describe", true},
 	{"pgx with exec", testdb.PGX, "&default_query_exec_mode=exec", true},
 	{"pgx with simple_protocol", testdb.PGX, "&default_query_exec_mode=simple_protocol", true},
 }

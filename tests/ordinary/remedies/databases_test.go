@@ -21,10 +21,19 @@ func TestDatabasesAndScale(t *testing.T) {
 		name: "JSON with the settings for PgBouncer",
 		page: "docs/databases.md",
 		quotes: []string{
-			"Your statements must then pass JSON as a `string`, not as `[]byte`.",
+			"`binary_parameters=yes` for lib/pq",
+			"With lib/pq, you must then pass JSON and other text as a `string`, not as `[]byte`.",
 		},
-		engines: []testdb.Engine{testdb.PQ, testdb.PGX},
+		engines: []testdb.Engine{testdb.PQ},
 		run:     layersJSON,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "pgx's arguments with the settings for PgBouncer",
+		page:    "docs/databases.md",
+		quotes:  []string{"Add `default_query_exec_mode=cache_describe` to the DSN for pgx"},
+		engines: []testdb.Engine{testdb.PGX},
+		run:     layersPgxArguments,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
 	}, {
@@ -61,12 +70,7 @@ func TestDatabasesAndScale(t *testing.T) {
 func layersJSON(t *testing.T, s *shop) string {
 	t.Helper()
 
-	setting := "&binary_parameters=yes"
-	if s.db.Engine == testdb.PGX {
-		setting = "&default_query_exec_mode=exec"
-	}
-
-	s.pool = testdb.Reopen(t, s.db.Engine, s.pool.DSN+setting, s.db.Schema)
+	s.pool = testdb.Reopen(t, s.db.Engine, s.pool.DSN+"&binary_parameters=yes", s.db.Schema)
 	s.open(inbox.WithoutPreparedStatements())
 
 	return s.runLayersDay(func(ctx context.Context, order string) error {
@@ -76,6 +80,33 @@ func layersJSON(t *testing.T, s *shop) string {
 		}
 
 		if _, err := s.repo.ExecContext(ctx, "SELECT $1::jsonb", document); err != nil {
+			return err
+		}
+
+		return s.write(ctx, order)
+	})
+}
+
+// layersPgxArguments passes arguments that pgx can encode only if it knows the parameters' types. The mode exec also
+// suits PgBouncer, but never asks the server for them.
+func layersPgxArguments(t *testing.T, s *shop) string {
+	t.Helper()
+
+	mode := "exec"
+	if s.follows {
+		mode = "cache_describe"
+	}
+
+	s.pool = testdb.Reopen(t, s.db.Engine, s.pool.DSN+"&default_query_exec_mode="+mode, s.db.Schema)
+	s.open(inbox.WithoutPreparedStatements())
+
+	type uuid [16]byte
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		const query = "SELECT $1::uuid[], $2::jsonb, $3::json"
+
+		_, err := s.repo.ExecContext(ctx, query, []uuid{{1}}, map[string]any{"order": order}, []byte(order))
+		if err != nil {
 			return err
 		}
 
