@@ -101,7 +101,7 @@ func TestDataLayers(t *testing.T) {
 		name: "raising the isolation level",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"Raise the level for that handler by its name",
+			"Raise the level for that handler by its consumer's name",
 		},
 		run:     layersIsolation,
 		problem: "0 effects, 0 repeated, 8 poisoned",
@@ -111,7 +111,7 @@ func TestDataLayers(t *testing.T) {
 		page: "docs/data-layers.md",
 		quotes: []string{
 			"set `WithTxTimeout` above your slowest handler's time",
-			"`WithTxTimeout` prevents that too.",
+			"the inbox sets one: a minute, or longer than `WithTxTimeout`.",
 		},
 		run:     layersSlowHandler,
 		problem: "interrupted: true",
