@@ -82,12 +82,11 @@ func TestOtherModes(t *testing.T) {
 		problem: "0 counted",
 		want:    "2 counted",
 	}, {
-		name:    "recording errors before the middleware",
-		page:    "docs/dead-letters.md",
-		quotes:  []string{"Add it before `ib.Middleware`, or `ErrSkip` commits the writes."},
-		run:     skipBehindRecordErrors,
-		problem: allOnce,
-		want:    "7 effects, 0 repeated, 0 poisoned",
+		name:   "recording errors after the middleware",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"recognises outages, and accepts `ErrSkip`"},
+		run:    skipBehindRecordErrors,
+		want:   "7 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "skipping events behind a breaker",
 		page:    "docs/dead-letters.md",
@@ -350,7 +349,7 @@ func countUnderSubscriber(t *testing.T, s *shop) string {
 func skipBehindRecordErrors(t *testing.T, s *shop) string {
 	s.open()
 	s.skipRetryingMiddlewares()
-	guideInsert(s, inbox.RecordErrors, s.follows)
+	guideInsert(s, inbox.RecordErrors, false)
 
 	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
 	require.OK(t, err)
