@@ -43,8 +43,8 @@ id per line, CSV with a header, or JSON objects. All ids are checked before the
 first is imported, and you can repeat the import. Running services must keep
 their own duplicate check meanwhile: see docs/renaming.md.
 
-Other columns may mark unfinished events or those of other consumers, so such a
-file needs --column, --where or --ignore. A filled processed_at needs no flag.
+Export only this consumer's finished events, or select them with --where, which
+tests only equality. With --column or --where, other columns are not checked.
 
 The consumer, the source and the spelling of the ids are compared with what the
 service has recorded, and a mismatch imports nothing. A service with

@@ -23,9 +23,9 @@ func (a *app) retry() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "retry [KEY|EVENT-ID...]",
 		Short: "Retry waiting events now",
-		Long: `End the backoff of failed events, for example after a service that their handler
-calls has recovered. Name the events, or use filters or --all. A named dead
-letter is requeued.
+		Long: `End the backoff of failed events, for example after an outage. Name the events,
+or use filters or --all. A named dead letter is requeued, and a named delayed
+message runs at once.
 
 ` + namesHelp,
 		RunE: func(c *cobra.Command, args []string) error {

@@ -21,7 +21,7 @@ of edited events, step results, unpublished outputs, replies, and the last
 errors of events that were given up. It reads all of them, so it may take long.
 
 The text may be part of a longer one: ann@example.com finds joann@example.com.
-Check each match with inbox show KEY --payload before you change or erase it.`,
+Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			q.Payload = trimLineEnd(args[0])

@@ -14,17 +14,18 @@ import (
 func TestOperatorsRemedies(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, pgxAndSQLite, "checking the matches spares another person's event", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, pgxAndSQLite, "a search with delimiters spares another person's event", func(t *testing.T, db *testdb.DB) {
 		s := withNothing(t, db)
-		s.deliver(t, "ann@example.com")
-		s.deliver(t, "joann@example.com")
+		s.deliver(t, `"ann@example.com"`) // the payload contains the id
+		s.deliver(t, `"joann@example.com"`)
 
-		ann := keyOf("ann@example.com")
-		joann := keyOf("joann@example.com")
+		ann := keyOf(`"ann@example.com"`)
+		joann := keyOf(`"joann@example.com"`)
 
 		requireHas(t, s.shell(t, "inbox search ann@example.com"), joann)
-		requireHas(t, s.shell(t, "inbox show "+joann+" --payload"), "payload of joann@")
-		requireHas(t, s.shell(t, "inbox erase "+ann+" --yes"), "1 erased")
+		requireHas(t, s.shell(t, `inbox search '"ann@example.com"'`), ann)
+		requireHas(t, s.shell(t, `inbox search '"ann@example.com"' --json | inbox erase - --yes`), "1 erased")
+		requireHas(t, s.shell(t, "inbox show "+joann+" --payload"), `payload of "joann@`)
 		require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
 	})
 
