@@ -26,6 +26,7 @@ type arrival struct {
 	Process   uuid.UUID
 	Age       time.Duration // since the handler has created the message
 	Confirmed bool          // false if the publisher has returned an error
+	Cancelled bool          // the subscriber had cancelled the delivery that has published this copy
 
 	Intended, Reached string // the destinations of the handler's service and of the publishing service
 }
@@ -44,6 +45,7 @@ type copies struct {
 	afterFailure int64 // the process has had no confirmation for its previous copy
 	elsewhere    int64 // the first copy of another process: after a crash, or for a duplicate that came before the deletion
 	afterStall   int64 // see [memory]
+	afterCancel  int64 // a cancelled duplicate has stopped waiting for another delivery, so both have published
 	unexplained  int64 // none of these causes, or another UUID
 
 	misrouted int64 // copies that another service has published
@@ -52,8 +54,9 @@ type copies struct {
 }
 
 func (c copies) String() string {
-	return fmt.Sprintf("%d copies after a failed publish, %d by another process, %d after a stall, %d without a cause; %d misrouted, %d out of order, %d late",
-		c.afterFailure, c.elsewhere, c.afterStall, c.unexplained, c.misrouted, c.reordered, c.late)
+	return fmt.Sprintf("%d copies after a failed publish, %d by another process, %d after a stall, %d after a cancellation, "+
+		"%d without a cause; %d misrouted, %d out of order, %d late",
+		c.afterFailure, c.elsewhere, c.afterStall, c.afterCancel, c.unexplained, c.misrouted, c.reordered, c.late)
 }
 
 // add counts an arrival, given the earlier arrivals of its output.
@@ -79,6 +82,8 @@ func (c *copies) add(a arrival, earlier []arrival) {
 		c.afterFailure++
 	case a.Age >= memory:
 		c.afterStall++
+	case a.Cancelled, slices.ContainsFunc(earlier, func(e arrival) bool { return isOwn(e) && e.Cancelled }):
+		c.afterCancel++
 	default:
 		c.unexplained++
 	}

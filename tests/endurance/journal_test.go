@@ -46,3 +46,16 @@ func TestJournalChecksDestinationAndOrder(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyACancellationExplainsAnImmediateCopy(t *testing.T) {
+	t.Parallel()
+
+	running, cancelled := arrival{Confirmed: true}, arrival{Confirmed: true, Cancelled: true}
+
+	var c copies
+
+	c.add(cancelled, []arrival{running})
+	c.add(running, []arrival{cancelled})
+	c.add(running, []arrival{running})
+	require.Equal(t, "copies", c, copies{afterCancel: 2, unexplained: 1})
+}

@@ -134,7 +134,7 @@ func (spec serviceSpec) run(ctx context.Context) error {
 		}
 
 		if mode == middlewareAlone {
-			router.AddConsumerHandler(h.consumer, topic, sub, h.handleHarmless).AddMiddleware(spec.ackUnpublished, ib.Middleware)
+			router.AddConsumerHandler(h.consumer, topic, sub, h.handleHarmless).AddMiddleware(spec.ackUnpublished, noteCancellation, ib.Middleware)
 
 			continue
 		}
@@ -163,7 +163,7 @@ func (spec serviceSpec) run(ctx context.Context) error {
 		case h.events == nil:
 			router.AddConsumerHandler(h.consumer, topic, sub, h.handle).AddMiddleware(ib.Middleware)
 		default:
-			router.AddHandler(h.consumer, topic, sub, returnedTopic, h.events, h.handleAndReturn).AddMiddleware(ib.Middleware)
+			router.AddHandler(h.consumer, topic, sub, returnedTopic, h.events, h.handleAndReturn).AddMiddleware(noteCancellation, ib.Middleware)
 		}
 	}
 
