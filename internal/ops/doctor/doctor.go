@@ -2,16 +2,13 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -129,178 +126,6 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 		Problem: "the database driver or its version is unknown: " + weakness,
 		Fix:     "use a driver from docs/supported.md, or give the wrapper's connection a method Unwrap() driver.Conn",
 	}}, nil
-}
-
-// overdueAfter is how long a message may be due before it is reported. It leaves time for a restart.
-const overdueAfter = 30 * time.Second
-
-// checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two
-// messages, so a queue counts only if the same message is still first a moment later.
-func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error) {
-	suspects, _, err := d.findOverdue(ctx)
-	if err != nil || len(suspects) == 0 {
-		return nil, err
-	}
-
-	store.Sleep(ctx, 2*d.DB.Timing.Poll) // every worker has polled by then
-
-	overdue, paused, err := d.findOverdue(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
-
-	// The findings name the topic, which only the stored message has.
-	entries, err := operator.For(d.DB).Summarize(ctx, overdue)
-	for _, e := range entries {
-		findings = append(findings, describeOverdue(e, paused))
-	}
-
-	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Problem, b.Problem) })
-
-	return findings, err
-}
-
-func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused []string, err error) {
-	overdue, err = store.Gather(ctx, d.DB, func(tx *store.Tx) ([]identity.Key, error) {
-		return d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter)
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-
-	paused, err = store.Query(ctx, d.DB, func(tx *store.Tx) ([]string, error) {
-		return operator.For(d.DB).Paused(ctx, tx)
-	})
-
-	return overdue, paused, err
-}
-
-func describeOverdue(first operator.Entry, paused []string) Finding {
-	consumer := identity.Printable(first.Event.Consumer)
-	topic := identity.Printable(first.Topic)
-
-	if slices.Contains(paused, consumer) { // Pause accepts only names that Printable leaves unchanged
-		return Finding{
-			Name:    "paused",
-			Problem: fmt.Sprintf("consumer %q is paused while stored messages of topic %q are due", consumer, topic),
-			Fix:     "end the pause with `inbox resume` or Inbox.Resume",
-		}
-	}
-
-	return Finding{
-		Name: "unserved-messages",
-		Problem: fmt.Sprintf("no process handles the stored messages of consumer %q and topic %q; "+
-			"the next message was received at %s",
-			consumer, topic, first.ReceivedAt.Format(time.RFC3339)),
-		Fix: "run a handler with this name and topic on the inbox's subscriber; " +
-			"after a rename, keep the old handler until its messages are done",
-	}
-}
-
-const (
-	// upkeepSilence is how long a running upkeep may record nothing. Every upkeep looks for stale events about once a
-	// minute, and records that pass.
-	upkeepSilence = 10 * time.Minute
-	// purgeSilence is how long ago a process with a retention may have purged. It purges twenty times per retention, so
-	// this covers retentions of up to three years.
-	purgeSilence = 90 * 24 * time.Hour
-)
-
-// errProbed makes the transaction of a successful probe roll back.
-var errProbed = errors.New("the probe has succeeded")
-
-// checkUpkeepAsService runs checkUpkeep, assuming that the service uses the current role. If that role may not take the
-// upkeep's lease, it adds the missing grant to each finding's fix.
-func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
-	findings, err := d.checkUpkeep(ctx)
-	if err != nil || len(findings) == 0 {
-		return findings, err
-	}
-
-	probed := d.probeLease(ctx)
-	if !d.isForbidden(probed) {
-		return findings, nil
-	}
-
-	table := d.DB.Tables.Side("upkeep")
-	grant := fmt.Sprintf("if the service uses this role, grant it the privilege to update %s, "+
-		"which Inbox.Plugin and Inbox.Run need; otherwise ", table)
-
-	for i := range findings {
-		findings[i].Fix = grant + findings[i].Fix
-	}
-
-	return findings, nil
-}
-
-// probeLease takes a lease that nobody else uses, and rolls back.
-func (d Doctor) probeLease(ctx context.Context) error {
-	return d.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) error {
-		if _, err := d.DB.Upkeep.Lead(ctx, tx, "probe", identity.Key{}, 0); err != nil {
-			return err
-		}
-
-		return errProbed
-	})
-}
-
-func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
-	return store.Query(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) {
-		now, err := d.DB.Upkeep.Clock(ctx, tx)
-		if err != nil {
-			return nil, err
-		}
-
-		duties, err := d.DB.Upkeep.Duties(ctx, tx)
-		if err != nil {
-			return nil, err
-		}
-
-		return judgeUpkeep(duties, now.Time(), d.Retention > 0), nil
-	})
-}
-
-// judgeUpkeep reports failing duties, a missing retention and a stopped upkeep. It relies on the passes recorded in the
-// database, because the upkeep may run in another process with other options. hasRetention says that this process has a
-// retention; a recorded purge shows that another process has a retention.
-func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (findings []Finding) {
-	running := false
-
-	for _, duty := range duties {
-		silence := now.Sub(max(duty.Succeeded, duty.Failed).Time())
-		running = running || silence < upkeepSilence
-		hasRetention = hasRetention || (duty.Name == "purge" && silence < purgeSilence)
-
-		// A failing duty is retried within upkeepSilence, so an older failure belongs to a duty that no longer runs.
-		if duty.Failed > duty.Succeeded && silence < upkeepSilence {
-			findings = append(findings, Finding{
-				Name:    "upkeep",
-				Problem: fmt.Sprintf("the upkeep's duty %q fails: %s", duty.Name, duty.Err),
-				Fix:     "remove the cause of the error; the duty is retried automatically",
-			})
-		}
-	}
-
-	switch {
-	case !hasRetention:
-		findings = append(findings, Finding{
-			Name:    "retention",
-			Problem: "no process applies a retention, so the tables grow without limit",
-			Fix: "set WithRetention to longer than any redelivery can take, and add ib.Plugin to every router, " +
-				"or start `go ib.Run(ctx)`",
-		})
-	case !running:
-		findings = append(findings, Finding{
-			Name: "upkeep",
-			Problem: fmt.Sprintf("no process has run the upkeep in the last %.0f minutes, "+
-				"so the retention deletes nothing", upkeepSilence.Minutes()),
-			Fix: "add ib.Plugin to every router, or start `go ib.Run(ctx)`",
-		})
-	}
-
-	return findings
 }
 
 // CheckOutbox reports outbox tables whose messages are no longer forwarded.

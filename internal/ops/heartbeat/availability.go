@@ -2,12 +2,10 @@ package heartbeat
 
 import (
 	"cmp"
-	"fmt"
 	"path"
 	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/base/readiness"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -24,14 +22,6 @@ type Availability struct {
 
 	Restarts int        // the number of processes that have died in a restart loop, or 0
 	Since    store.Time // when that loop began, or else when a process was last ready
-}
-
-// Run is a process that runs or ran a consumer.
-type Run struct {
-	Process
-
-	State   ConsumerState
-	Assumed bool // the process has not reported the consumer, but probably runs it; see [Process.runOf]
 }
 
 const (
@@ -176,90 +166,8 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 	}
 }
 
-// runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin,
-// the middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a
-// process is assumed to run the consumers that its program has run before, unless its subscriptions or the other
-// processes show otherwise.
-func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
-	r.Process = p
-	r.State, runs = p.Consumers[e.Consumer]
-
-	// A preset announces its subscription before the first message (package readiness). That announcement stands in
-	// while the process knows nothing else about the consumer's subscription.
-	announced, isAnnounced := p.Topics[e.Topic]
-
-	subscriptionUnknown := r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == ""
-	if isAnnounced && subscriptionUnknown {
-		r.State.Readiness = announced
-		r.State.Topic = e.Topic
-	}
-
-	switch {
-	case runs || !e.Middleware: // a process always reports the consumers of the inbox's subscribers
-		return r, runs
-	case len(p.Handlers) > 0 && !e.unnamed: // inbox.Plugin has listed the handlers
-		return r, slices.Contains(p.Handlers, e.Consumer)
-	case (p.ListsAll && !e.OnDemand) || p.Program != e.Program: // a complete list lacks it, or another program runs it
-		return r, false
-	}
-
-	maySubscribe := isAnnounced || e.Topic == "" || len(p.Topics) == 0
-	showsOtherRole := func(other Process) bool { return p.hasOtherRoleThan(other, e.Consumer) }
-	r.Assumed = maySubscribe && !slices.ContainsFunc(others, showsOtherRole)
-
-	return r, r.Assumed
-}
-
-// hasOtherRoleThan reports whether p and other seem to be different roles of one program: p started less than
-// steadyAfter later than other, other still handled the consumer's messages after that start, and p has a consumer that
-// other certainly lacked.
-func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
-	listIsComplete := other.ListsAll && !other.OnDemand
-	ranBeside := p.Started < other.Consumers[consumer].LastSuccess && between(other.Started, p.Started) < steadyAfter
-
-	if !listIsComplete || !ranBeside {
-		return false
-	}
-
-	for name := range p.Consumers {
-		if !other.lists(name) {
-			return true
-		}
-	}
-
-	return false
-}
-
-// NotReady returns why the process cannot receive the consumer's messages, or "".
-func (s ConsumerState) NotReady() string {
-	if s.Unready == "" && s.Unsubscribed { // earlier versions set only Unsubscribed
-		return readiness.ErrEnded.Error()
-	}
-
-	return s.Unready
-}
-
-// readyUntil returns the time of the process's last heartbeat at which a subscription was ready, or 0.
-func (b Beat) readyUntil(r Readiness) store.Time {
-	if r.Unready == "" {
-		return b.At
-	}
-
-	return r.LastReady
-}
-
 // isSteady reports whether the process has shown that the consumer does not crash it: it has handled a message, has
 // stopped in an orderly way, or has lived for steadyAfter.
 func (b Beat) isSteady(c ConsumerState) bool {
 	return c.Succeeded > 0 || b.Stopped || b.age() >= steadyAfter
-}
-
-func (b Beat) age() time.Duration { return between(b.Started, b.At) }
-
-// Name describes the process for people.
-func (b Beat) Name() string { return Name(b.PID, b.Host) }
-
-// Name describes a process for people.
-func Name(pid int, host string) string {
-	return fmt.Sprintf("process %d on %s", pid, cmp.Or(host, "an unknown host"))
 }

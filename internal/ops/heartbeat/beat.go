@@ -2,16 +2,10 @@ package heartbeat
 
 import (
 	"cmp"
-	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
-	"unicode/utf16"
 
+	"github.com/watermill-inbox/inbox/internal/base/readiness"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -47,6 +41,16 @@ type Beat struct {
 	Publishing []identity.Key `json:"publishing,omitempty"` // see [Tracker]
 }
 
+// Name describes the process for people.
+func (b Beat) Name() string { return Name(b.PID, b.Host) }
+
+// Name describes a process for people.
+func Name(pid int, host string) string {
+	return fmt.Sprintf("process %d on %s", pid, cmp.Or(host, "an unknown host"))
+}
+
+func (b Beat) age() time.Duration { return between(b.Started, b.At) }
+
 // Readiness says whether a subscription can receive messages. The zero value is ready.
 type Readiness struct {
 	Unready   string     `json:"unready,omitempty"`    // the subscriber's error
@@ -60,6 +64,15 @@ func readinessOf(err error, lastReady store.Time) Readiness {
 	}
 
 	return Readiness{Unready: identity.Printable(identity.LastError(identity.Usable(err))), LastReady: lastReady}
+}
+
+// readyUntil returns the time of the process's last heartbeat at which a subscription was ready, or 0.
+func (b Beat) readyUntil(r Readiness) store.Time {
+	if r.Unready == "" {
+		return b.At
+	}
+
+	return r.LastReady
 }
 
 // FailingEvent is an event whose attempts have failed in one process. inbox.FailingEvent documents its fields.
@@ -107,6 +120,22 @@ type ConsumerState struct {
 	isOneStoredEvent bool // one stored event has caused all failures, so FirstFailure follows LastFailure
 }
 
+// Counts are the outcomes of attempts.
+type Counts struct {
+	Succeeded  int64 `json:"s,omitempty"`
+	Failed     int64 `json:"f,omitempty"`
+	Duplicates int64 `json:"d,omitempty"`
+}
+
+// NotReady returns why the process cannot receive the consumer's messages, or "".
+func (s ConsumerState) NotReady() string {
+	if s.Unready == "" && s.Unsubscribed { // earlier versions set only Unsubscribed
+		return readiness.ErrEnded.Error()
+	}
+
+	return s.Unready
+}
+
 // follow sets the state's times by comparing its counts with the previous heartbeat, so that handlers need not record
 // times. It returns the increase of the counts.
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
@@ -146,222 +175,3 @@ func (s ConsumerState) FailingFor() time.Duration {
 }
 
 func between(from, to store.Time) time.Duration { return time.Duration(to-from) * time.Microsecond }
-
-// Counts are the outcomes of attempts.
-type Counts struct {
-	Succeeded  int64 `json:"s,omitempty"`
-	Failed     int64 `json:"f,omitempty"`
-	Duplicates int64 `json:"d,omitempty"`
-}
-
-// Minute counts the minutes since 1970.
-type Minute int64
-
-// Minutes is the length of a consumer's history.
-const Minutes = 60
-
-func minuteOf(t store.Time) Minute { return Minute(t.Time().Unix() / 60) }
-
-// Start returns the beginning of the minute.
-func (m Minute) Start() time.Time { return time.Unix(int64(m)*60, 0).UTC() }
-
-// Point is one minute of a consumer.
-type Point struct {
-	Counts
-
-	Backlog int64 `json:"b,omitempty"`
-}
-
-// Series has the minutes in which a consumer did something or had a backlog.
-type Series map[Minute]Point
-
-// merge returns the sum of two series, limited to the last hour. It changes neither series.
-func (s Series) merge(other Series, now Minute) Series {
-	sum := make(Series, len(s)+1)
-	maps.Copy(sum, s)
-
-	for minute, p := range other {
-		q := sum[minute]
-		counts := Counts{p.Succeeded + q.Succeeded, p.Failed + q.Failed, p.Duplicates + q.Duplicates}
-		sum[minute] = Point{Counts: counts, Backlog: max(p.Backlog, q.Backlog)}
-	}
-
-	maps.DeleteFunc(sum, func(minute Minute, _ Point) bool { return minute <= now-Minutes || minute > now+1 })
-
-	return sum
-}
-
-// hasEndedMinute reports whether a series has a minute before now.
-func hasEndedMinute(recent map[string]Series, now Minute) bool {
-	for _, s := range recent {
-		if slices.ContainsFunc(slices.Collect(maps.Keys(s)), func(m Minute) bool { return m < now }) {
-			return true
-		}
-	}
-
-	return false
-}
-
-// history is the document with a consumer's last hour.
-type history struct {
-	Consumer string `json:"consumer"`
-	Series   Series `json:"minutes"`
-}
-
-// sampledMinutes is the consumer name of a special history, which has a point for each minute in which the backlog was
-// measured.
-const sampledMinutes = ""
-
-// The names of rows. They are stored in the database, so they must not change.
-const (
-	rowPrefix     = "heartbeat "
-	beatPrefix    = rowPrefix + "of process "
-	historyPrefix = rowPrefix + "of consumer "
-	entryPrefix   = rowPrefix + "roster "
-	markPrefix    = rowPrefix + "mark "
-	lockRow       = "heartbeats' lock"
-)
-
-func rowName(prefix, consumer string) string {
-	hash := sha256.Sum256([]byte(consumer))
-
-	return fmt.Sprintf("%s%x", prefix, hash[:8])
-}
-
-// document is a value that is stored as JSON in notes, which are named rows of the upkeep table. Each process has a
-// Beat. The other three types are the consumers' documents, which all processes share.
-type document interface {
-	Beat | history | entry | Mark
-}
-
-// rowSize is the most text that one row can hold. The limit comes from the column's size on MySQL.
-const rowSize = 2000
-
-// encode splits a document's JSON into numbered rows. It escapes all non-ASCII characters, so that any database
-// encoding can store the text.
-func encode[T document](name string, value T) (rows []store.Note) {
-	encoded, _ := json.Marshal(value) // strings and numbers cannot fail
-
-	var text []byte
-
-	for _, unit := range utf16.Encode([]rune(string(encoded))) {
-		if unit > '~' {
-			text = fmt.Appendf(text, `\u%04x`, unit)
-		} else {
-			text = append(text, byte(unit))
-		}
-	}
-
-	for part := range slices.Chunk(text, rowSize) {
-		rows = append(rows, store.Note{Name: fmt.Sprintf("%s #%04d", name, len(rows)), Text: string(part)})
-	}
-
-	return rows
-}
-
-// stored is a document with the names of its rows. Its value is zero if it cannot be read.
-type stored[T document] struct {
-	value T
-	rows  []string
-}
-
-// decode returns the documents whose names have a prefix. If a document has shrunk, rows of its previous content remain
-// after it. They do no harm, because the decoder stops at the end of the first JSON value.
-func decode[T document](rows []store.Note, prefix string) (documents []stored[T]) {
-	parts := make(map[string][]store.Note)
-
-	for _, row := range rows {
-		if name, _, ok := strings.Cut(row.Name, " #"); ok && strings.HasPrefix(name, prefix) {
-			parts[name] = append(parts[name], row)
-		}
-	}
-
-	for _, own := range parts {
-		slices.SortFunc(own, func(a, b store.Note) int { return cmp.Compare(a.Name, b.Name) })
-
-		var (
-			d     stored[T]
-			value T
-			text  strings.Builder
-		)
-
-		for _, row := range own {
-			d.rows = append(d.rows, row.Name)
-			text.WriteString(row.Text)
-		}
-
-		if json.NewDecoder(strings.NewReader(text.String())).Decode(&value) == nil {
-			d.value = value
-		}
-
-		documents = append(documents, d)
-	}
-
-	return documents
-}
-
-// lockDocuments locks the consumers' documents until the transaction ends.
-func lockDocuments(ctx context.Context, db *store.DB, tx *store.Tx) error {
-	if err := tx.RequireAtomic(); err != nil {
-		return err
-	}
-
-	return db.Upkeep.LockNote(ctx, tx, lockRow)
-}
-
-// readLocked locks the consumers' documents, and returns the documents whose names have a prefix.
-func readLocked[T document](ctx context.Context, db *store.DB, tx *store.Tx, prefix string) ([]stored[T], error) {
-	if err := lockDocuments(ctx, db, tx); err != nil {
-		return nil, err
-	}
-
-	rows, err := db.Upkeep.Notes(ctx, tx, prefix)
-
-	return decode[T](rows, prefix), err
-}
-
-// addToHistories locks the consumers' documents, and returns the rows that add the series to them.
-func addToHistories(
-	ctx context.Context, db *store.DB, tx *store.Tx, added map[string]Series, now Minute,
-) ([]store.Note, error) {
-	found, err := readLocked[history](ctx, db, tx, historyPrefix)
-	if err != nil {
-		return nil, err
-	}
-
-	before := make(map[string]Series)
-
-	for _, h := range found {
-		if h.value.Series != nil {
-			before[h.value.Consumer] = h.value.Series
-		}
-	}
-
-	var rows []store.Note
-	for consumer, series := range added {
-		merged := history{Consumer: consumer, Series: before[consumer].merge(series, now)}
-		rows = append(rows, encode(rowName(historyPrefix, consumer), merged)...)
-	}
-
-	return rows, nil
-}
-
-// writeRows writes rows in statements that fit into the packets of old MySQL servers.
-func writeRows(ctx context.Context, db *store.DB, tx *store.Tx, rows []store.Note) error {
-	const perStatement = 100
-
-	// Several statements need a transaction, so that no reader sees half a document.
-	if len(rows) > perStatement {
-		if err := tx.RequireAtomic(); err != nil {
-			return err
-		}
-	}
-
-	for chunk := range slices.Chunk(rows, perStatement) {
-		if err := db.Upkeep.WriteNotes(ctx, tx, chunk); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}

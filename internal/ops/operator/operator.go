@@ -6,11 +6,8 @@ package operator
 import (
 	"context"
 
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Operator works on the tables of one inbox or shard. It is safe for concurrent use.
@@ -82,122 +79,4 @@ type Statements interface {
 	Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) ([]ConsumerStats, error)
 	// Size returns the size of all tables on disk.
 	Size(ctx context.Context, tx *store.Tx) (Size, error)
-}
-
-// RequeueAll makes dead letters due again, with their full number of attempts. It also makes messages due that wait for
-// their next attempt, and returns the total number. A requeued message goes before the waiting messages of its ordering
-// key, but not before a leased message.
-func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
-		return c.Requeue(ctx, wire.NewRecord(wire.Requeued))
-	})
-}
-
-// DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number
-// of events.
-func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
-	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
-		handled, err := o.discardUnpublished(ctx, c, keys, d)
-		if err != nil {
-			return 0, err
-		}
-
-		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
-
-		return dead + handled, err
-	})
-}
-
-// The access that each action needs. It is checked first, because an action would succeed without effect if row-level
-// security hid its rows.
-var (
-	requeueing = schema.Needs{"payloads": schema.Change}
-	abandoning = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change}
-	erasing    = schema.Needs{
-		"payloads": schema.Change | schema.Remove,
-		"ledger":   schema.Change,
-		"outputs":  schema.Remove,
-		"steps":    schema.Remove,
-	}
-	forgetting = schema.Needs{
-		"payloads": schema.Remove,
-		"ledger":   schema.Remove,
-		"outputs":  schema.Remove,
-		"steps":    schema.Remove,
-	}
-	pausing = schema.Needs{"upkeep": schema.Remove}
-
-	droppingOutputs = schema.Needs{"outputs": schema.Remove}
-)
-
-// changeMessages calls [queue.ChangeMessages], but fails before the change if row-level security denies the needed
-// access.
-func (o *Operator) changeMessages(
-	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
-) (int64, error) {
-	return queue.ChangeMessages(ctx, o.db, keys, func(c *queue.Change) (int, error) {
-		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {
-			return 0, err
-		}
-
-		return change(c)
-	})
-}
-
-// ForgetEvent deletes everything about an event, and reports whether there was anything.
-func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
-	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		if err := forgetPlaceholders(ctx, shard, key); err != nil {
-			return err
-		}
-
-		found, err := queue.For(shard).Forget(ctx, key)
-		known = known || found
-
-		return err
-	})
-
-	return known, err
-}
-
-// forgetPlaceholders deletes an event's placeholders, with their copies of its outputs. A placeholder is a record under
-// the event's former identity. It makes old processes, which still use that identity, skip the event; see
-// inbox.WithFormerIdentity.
-func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
-	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) (found []identity.Key, err error) {
-		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
-			return nil, err
-		}
-
-		links, err := tx.ReadLinks(ctx, key)
-		for _, l := range links {
-			if l.Relation != store.FormerIdentity {
-				continue
-			}
-
-			// Check that the record is still this event's placeholder. The placeholder may have been deleted, and an
-			// old process may have recorded the event under the same key since.
-			writer, _, err := tx.PlaceholderOf(ctx, l.To)
-			if err != nil {
-				return nil, err
-			}
-
-			if writer == key {
-				found = append(found, l.To)
-			}
-		}
-
-		return found, err
-	})
-	if err != nil {
-		return err
-	}
-
-	for _, placeholder := range placeholders {
-		if _, err := queue.For(shard).Forget(ctx, placeholder); err != nil {
-			return err
-		}
-	}
-
-	return nil
 }

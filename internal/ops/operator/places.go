@@ -3,9 +3,8 @@ package operator
 import (
 	"bytes"
 	"context"
+	"database/sql"
 	"encoding/json"
-	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -28,103 +27,6 @@ const (
 	endOfPlaces
 )
 
-// The values of inbox.Match.Part.
-const (
-	PartMessage   = "message"
-	PartOriginal  = "original"
-	PartOutput    = "output"
-	PartStep      = "step"
-	PartLastError = "last error"
-)
-
-// Match is an entry without its message, and the part of its data that has matched.
-type Match struct {
-	Entry
-	Part string
-}
-
-// Bookmark is where a search continues.
-type Bookmark struct {
-	Place Place
-	store.Position
-}
-
-// beforeFirst is where the search of a place starts. It is the highest position, because searches run downwards.
-var beforeFirst = store.Position{At: store.Never, Seq: math.MaxInt64, Key: identity.LastKey}
-
-// IsEnd reports whether everything has been searched.
-func (b Bookmark) IsEnd() bool { return b.Place == endOfPlaces }
-
-// Format returns the bookmark as a cursor, which is "" at the end.
-func (b Bookmark) Format() string {
-	if b.IsEnd() {
-		return ""
-	}
-
-	return fmt.Sprintf("%d.%d.%d.%s", b.Place, b.At, b.Seq, b.Key)
-}
-
-// ParseBookmark accepts only texts from [Bookmark.Format] and [FormatCursor]. "" is the beginning.
-func ParseBookmark(cursor string) (b Bookmark, ok bool) {
-	if cursor == "" {
-		return Bookmark{InUnfinished, beforeFirst}, true
-	}
-
-	if p, ok := ParseCursor(cursor); ok {
-		return Bookmark{InDeadLetters, p}, true
-	}
-
-	var key string
-
-	if _, err := fmt.Sscanf(cursor, "%d.%d.%d.%s", &b.Place, &b.At, &b.Seq, &key); err != nil {
-		return b, false
-	}
-
-	if err := b.Key.Scan(key); err != nil {
-		return b, false
-	}
-
-	inRange := b.Place < endOfPlaces && b.At >= 0 && b.At <= store.Never
-
-	return b, inRange && cursor == b.Format()
-}
-
-// SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
-func (o *Operator) SearchPlaces(
-	ctx context.Context, s Search, from Bookmark,
-) (found []Match, next Bookmark, err error) {
-	wanted := s.Limit
-	left := budget{maxScanned, maxScannedBytes, maxMisses}
-
-	for next = from; ; next = (Bookmark{next.Place + 1, beforeFirst}) {
-		if !next.IsEnd() && !s.covers(next.Place) {
-			continue
-		}
-
-		if next.IsEnd() || len(found) == wanted || !left.remains() {
-			return found, next, nil
-		}
-
-		var more []Match
-
-		s.Limit = wanted - len(found)
-		more, next.Position, err = o.searchPlace(ctx, s, next, &left)
-		if err != nil {
-			return nil, next, err
-		}
-
-		for _, m := range more {
-			if !slices.ContainsFunc(found, func(earlier Match) bool { return earlier.Key == m.Key }) {
-				found = append(found, m)
-			}
-		}
-
-		if next.Position != (store.Position{}) { // the search has stopped before the end of this place
-			return found, next, nil
-		}
-	}
-}
-
 func (s Search) covers(place Place) bool {
 	switch place {
 	case InUnfinished:
@@ -134,6 +36,20 @@ func (s Search) covers(place Place) bool {
 	default:
 		return len(s.scannedText(place)) > 0 && (s.State == "" || s.State == stateProcessed || s.State == stateGivenUp)
 	}
+}
+
+// Candidate is a row that a search has scanned.
+type Candidate struct {
+	store.Position
+
+	LastError string
+	BytesRead int
+	HasText   bool // the text is somewhere in the row's data, not necessarily in a payload; true for an empty text
+}
+
+// ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
+func ScanCandidate(rows *sql.Rows, c *Candidate) error {
+	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.LastError, &c.BytesRead, &c.HasText)
 }
 
 // scannedText returns the text that makes a row a candidate. That is s.Payload, except in a search for given-up events
@@ -210,6 +126,15 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 		return page, err
 	}
 }
+
+// The values of inbox.Match.Part.
+const (
+	PartMessage   = "message"
+	PartOriginal  = "original"
+	PartOutput    = "output"
+	PartStep      = "step"
+	PartLastError = "last error"
+)
 
 // findPart returns which part of an event's data in this place contains the text. It returns "" if no part does, as
 // when the scan has matched only an id or metadata.

@@ -27,18 +27,6 @@ const resolutionPrefix = "\tresolved: "
 // resolutionStart begins every encoded resolution.
 const resolutionStart = `{"kind":"`
 
-// EventStep is a step with the key of its event.
-type EventStep struct {
-	Key identity.Key
-	store.Step
-}
-
-// ScanEventStep reads the columns key, name and result.
-func ScanEventStep(rows *sql.Rows, s *EventStep) error { return rows.Scan(&s.Key, &s.Name, &s.Result) }
-
-// IsInternal reports whether the inbox, and not a handler, has stored a step.
-func IsInternal(s store.Step) bool { return strings.HasPrefix(s.Name, "\t") }
-
 // Decision says who takes an action, and why. Both texts are printable.
 type Decision struct {
 	By, Reason string
@@ -47,130 +35,6 @@ type Decision struct {
 
 // ErrUnrecorded wraps the error of a role that may not store resolutions. The transaction has changed nothing.
 var ErrUnrecorded = errors.New("the resolution could not be stored")
-
-// AddResolutions adds the resolutions to the entries of processed events. It costs no statement if no event is
-// processed.
-func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []Entry) error {
-	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.State == stateProcessed })
-	if len(keys) == 0 {
-		return nil
-	}
-
-	steps, err := o.StepsWithPrefix(ctx, tx, keys, resolutionPrefix)
-	for _, s := range steps {
-		byKey[s.Key].addResolution(s.Result)
-	}
-
-	return err
-}
-
-// decodeResolution decodes a resolution. It reports false if the resolution is damaged or older than the event's
-// record. An older resolution belongs to a previous record, since steps outlive a dropped partition for a while.
-func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
-	const rounding = time.Millisecond // times lose this much precision when they are copied to SQLite
-
-	r = new(wire.Resolution)
-	err := json.Unmarshal(encoded, r)
-
-	return r, err == nil && !r.At.Add(rounding).Before(e.ReceivedAt)
-}
-
-// Edits returns the records of edits among the event's steps, oldest first.
-func (e Entry) Edits(steps []store.Step) (edits []wire.Resolution) {
-	for _, s := range steps {
-		if !strings.HasPrefix(s.Name, resolutionPrefix) {
-			continue
-		}
-
-		if r, ok := e.decodeResolution(s.Result); ok && r.Kind == wire.PayloadEdited {
-			edits = append(edits, *r)
-		}
-	}
-
-	slices.SortFunc(edits, func(a, b wire.Resolution) int { return a.At.Compare(b.At) })
-
-	return edits
-}
-
-func (e *Entry) addResolution(encoded []byte) {
-	r, ok := e.decodeResolution(encoded)
-	if !ok {
-		return
-	}
-
-	if r.Kind == wire.Erased {
-		e.Erasure = r
-	}
-
-	if !r.Finished { // the action has given the event up
-		e.Resolution = r
-		e.Attempts = r.Attempts
-		e.LastError = r.LastError
-	}
-}
-
-// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last
-// error, and keeps the other facts.
-func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
-	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
-	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
-
-	if now.Before(e.ReceivedAt) { // the clock has gone back
-		r.At = e.ReceivedAt // decodeResolution would ignore an earlier time
-	}
-
-	if kind != wire.Erased {
-		r.LastError = e.LastError
-
-		return []wire.Resolution{r}
-	}
-
-	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
-	if e.Erasure != nil { // a repeated erasure keeps the record of the first
-		r = *e.Erasure
-	}
-
-	// If an erasure has given the event up, addResolution has put the same pointer into both fields.
-	givenUpByOtherAction := e.Resolution != nil && e.Resolution != e.Erasure
-	if !givenUpByOtherAction {
-		return []wire.Resolution{r}
-	}
-
-	earlier := *e.Resolution
-	earlier.LastError = ""
-
-	return []wire.Resolution{earlier, r}
-}
-
-// stepOf returns the step that stores a resolution. It escapes as little as possible, so that a search finds the last
-// error's text.
-func stepOf(r wire.Resolution) store.Step {
-	var encoded bytes.Buffer
-
-	encoder := json.NewEncoder(&encoded)
-	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(r) // cannot fail before the year 10000
-
-	return store.Step{
-		Name:   fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)),
-		Result: encoded.Bytes(),
-	}
-}
-
-// recordEdit records an edit of an event's payload, and returns its time.
-func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Decision) (time.Time, error) {
-	now, err := o.db.Upkeep.Clock(ctx, tx)
-	if err != nil {
-		return time.Time{}, err
-	}
-
-	r := wire.Resolution{Kind: wire.PayloadEdited, At: now.Time(), By: d.By, Reason: d.Reason, Finished: true}
-	if r.At.Before(e.ReceivedAt) { // the clock has gone back, after a failover for example
-		r.At = e.ReceivedAt
-	}
-
-	return r.At, o.KeepSteps(ctx, tx, []EventStep{{e.Key, stepOf(r)}})
-}
 
 // stepsPerStatement keeps a statement within the packet size of old MySQL servers.
 const stepsPerStatement = 50
@@ -210,24 +74,138 @@ func (o *Operator) recordResolutions(
 	return nil
 }
 
-// DiscardOlder discards the dead letters that were given up before a time, records why, and returns their number.
-func (o *Operator) DiscardOlder(
-	ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, kind wire.ResolutionKind, d Decision,
-) (int, error) {
-	entries, err := o.plainEntriesOf(ctx, tx, keys, false)
-	if err != nil {
-		return 0, err
+// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last
+// error, and keeps the other facts.
+func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
+	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
+	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
+
+	if now.Before(e.ReceivedAt) { // the clock has gone back
+		r.At = e.ReceivedAt // decodeResolution would ignore an earlier time
 	}
 
-	gone, err := o.Discard(ctx, tx, keys, before)
-	if err != nil {
-		return 0, err
+	if kind != wire.Erased {
+		r.LastError = e.LastError
+
+		return []wire.Resolution{r}
 	}
 
-	entries = slices.DeleteFunc(entries, func(e Entry) bool { return !gone[e.Key] })
-	if err := o.dropOutputs(ctx, tx, entries); err != nil {
-		return 0, err
+	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
+	if e.Erasure != nil { // a repeated erasure keeps the record of the first
+		r = *e.Erasure
 	}
 
-	return len(gone), o.recordResolutions(ctx, tx, entries, kind, d)
+	// If an erasure has given the event up, addResolution has put the same pointer into both fields.
+	givenUpByOtherAction := e.Resolution != nil && e.Resolution != e.Erasure
+	if !givenUpByOtherAction {
+		return []wire.Resolution{r}
+	}
+
+	earlier := *e.Resolution
+	earlier.LastError = ""
+
+	return []wire.Resolution{earlier, r}
 }
+
+// recordEdit records an edit of an event's payload, and returns its time.
+func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Decision) (time.Time, error) {
+	now, err := o.db.Upkeep.Clock(ctx, tx)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	r := wire.Resolution{Kind: wire.PayloadEdited, At: now.Time(), By: d.By, Reason: d.Reason, Finished: true}
+	if r.At.Before(e.ReceivedAt) { // the clock has gone back, after a failover for example
+		r.At = e.ReceivedAt
+	}
+
+	return r.At, o.KeepSteps(ctx, tx, []EventStep{{e.Key, stepOf(r)}})
+}
+
+// stepOf returns the step that stores a resolution. It escapes as little as possible, so that a search finds the last
+// error's text.
+func stepOf(r wire.Resolution) store.Step {
+	var encoded bytes.Buffer
+
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(r) // cannot fail before the year 10000
+
+	return store.Step{
+		Name:   fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)),
+		Result: encoded.Bytes(),
+	}
+}
+
+// AddResolutions adds the resolutions to the entries of processed events. It costs no statement if no event is
+// processed.
+func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []Entry) error {
+	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.State == stateProcessed })
+	if len(keys) == 0 {
+		return nil
+	}
+
+	steps, err := o.StepsWithPrefix(ctx, tx, keys, resolutionPrefix)
+	for _, s := range steps {
+		byKey[s.Key].addResolution(s.Result)
+	}
+
+	return err
+}
+
+func (e *Entry) addResolution(encoded []byte) {
+	r, ok := e.decodeResolution(encoded)
+	if !ok {
+		return
+	}
+
+	if r.Kind == wire.Erased {
+		e.Erasure = r
+	}
+
+	if !r.Finished { // the action has given the event up
+		e.Resolution = r
+		e.Attempts = r.Attempts
+		e.LastError = r.LastError
+	}
+}
+
+// Edits returns the records of edits among the event's steps, oldest first.
+func (e Entry) Edits(steps []store.Step) (edits []wire.Resolution) {
+	for _, s := range steps {
+		if !strings.HasPrefix(s.Name, resolutionPrefix) {
+			continue
+		}
+
+		if r, ok := e.decodeResolution(s.Result); ok && r.Kind == wire.PayloadEdited {
+			edits = append(edits, *r)
+		}
+	}
+
+	slices.SortFunc(edits, func(a, b wire.Resolution) int { return a.At.Compare(b.At) })
+
+	return edits
+}
+
+// decodeResolution decodes a resolution. It reports false if the resolution is damaged or older than the event's
+// record. An older resolution belongs to a previous record, since steps outlive a dropped partition for a while.
+func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
+	const rounding = time.Millisecond // times lose this much precision when they are copied to SQLite
+
+	r = new(wire.Resolution)
+	err := json.Unmarshal(encoded, r)
+
+	return r, err == nil && !r.At.Add(rounding).Before(e.ReceivedAt)
+}
+
+// EventStep is a step with the key of its event.
+type EventStep struct {
+	Key identity.Key
+	store.Step
+}
+
+// ScanEventStep reads the columns key, name and result.
+func ScanEventStep(rows *sql.Rows, s *EventStep) error { return rows.Scan(&s.Key, &s.Name, &s.Result) }
+
+// IsInternal reports whether the inbox, and not a handler, has stored a step.
+func IsInternal(s store.Step) bool { return strings.HasPrefix(s.Name, "\t") }

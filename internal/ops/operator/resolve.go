@@ -2,20 +2,22 @@ package operator
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
-	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
+
+// RequeueAll makes dead letters due again, with their full number of attempts. It also makes messages due that wait for
+// their next attempt, and returns the total number. A requeued message goes before the waiting messages of its ordering
+// key, but not before a leased message.
+func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
+	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
+		return c.Requeue(ctx, wire.NewRecord(wire.Requeued))
+	})
+}
 
 // CancelAll gives up the events whose stored messages wait for an attempt, and returns their number. It skips leased
 // messages, dead letters and processed events.
@@ -39,11 +41,42 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 	})
 }
 
-// ErrChanged is inbox.ErrChanged.
-var ErrChanged = errors.New("the dead letter has changed since it was read")
+// DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number
+// of events.
+func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
+		handled, err := o.discardUnpublished(ctx, c, keys, d)
+		if err != nil {
+			return 0, err
+		}
 
-var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, " +
-	"so an edit would have no effect; requeue or discard it")
+		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+
+		return dead + handled, err
+	})
+}
+
+// DiscardOlder discards the dead letters that were given up before a time, records why, and returns their number.
+func (o *Operator) DiscardOlder(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, kind wire.ResolutionKind, d Decision,
+) (int, error) {
+	entries, err := o.plainEntriesOf(ctx, tx, keys, false)
+	if err != nil {
+		return 0, err
+	}
+
+	gone, err := o.Discard(ctx, tx, keys, before)
+	if err != nil {
+		return 0, err
+	}
+
+	entries = slices.DeleteFunc(entries, func(e Entry) bool { return !gone[e.Key] })
+	if err := o.dropOutputs(ctx, tx, entries); err != nil {
+		return 0, err
+	}
+
+	return len(gone), o.recordResolutions(ctx, tx, entries, kind, d)
+}
 
 // dropOutputs empties the outputs of discarded events that were processed, so that a redelivery does not publish them
 // again.
@@ -56,255 +89,6 @@ func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []En
 		empty := store.Outputs{Encoded: wire.AppendOutputs(nil, wire.Outputs{})}
 		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, empty); err != nil {
 			return err
-		}
-	}
-
-	return nil
-}
-
-// OriginalStep names the step (a value that is stored with an event, like the result of an inbox.Once) that holds a
-// message as it was before its first edit. As a step, the original outlives the message and is purged with the event.
-// The tab keeps the name apart from the printable names of handlers' steps.
-const OriginalStep = "\toriginal message"
-
-// Revision identifies the state of a dead letter that was read with its message. It is "" for other entries.
-func (e Entry) Revision() string {
-	if e.DeadAt.IsZero() || e.Message == nil {
-		return ""
-	}
-
-	hash := sha256.Sum256(wire.AppendStored(binary.AppendVarint(nil, e.DeadAt.UnixMicro()), e.Stored))
-
-	return hex.EncodeToString(hash[:16])
-}
-
-// RequeueEdited replaces the payload of a dead letter that still has this revision, records the edit, and requeues it.
-func (o *Operator) RequeueEdited(
-	ctx context.Context, key identity.Key, revision string, payload []byte, d Decision,
-) error {
-	keys := []identity.Key{key}
-
-	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, c, keys, true)
-		if err != nil {
-			return 0, err
-		}
-
-		unchanged := locked[key] && len(entries) > 0 && revision != "" && entries[0].Revision() == revision
-		if !unchanged {
-			return 0, nil
-		}
-
-		if !entries[0].ProcessedAt.IsZero() {
-			return 0, errHandled
-		}
-
-		content := entries[0].Stored
-
-		original := wire.AppendMessages(nil, content.Message)
-		if err := o.db.Ledger.KeepStep(ctx, c.Tx, key, OriginalStep, original); err != nil {
-			return 0, err
-		}
-
-		at, err := o.recordEdit(ctx, c.Tx, entries[0], d)
-		if err != nil {
-			return 0, err
-		}
-
-		content.Message.Payload = payload
-		if err := c.ReplaceMessage(ctx, key, wire.AppendStored(nil, content)); err != nil {
-			return 0, err
-		}
-
-		return c.Requeue(ctx, wire.Record{At: at.UTC(), Kind: wire.Edited}) // the time pairs it with the edit's record
-	})
-	if err == nil && n == 0 {
-		return ErrChanged
-	}
-
-	return err
-}
-
-// lockEntries locks the messages that no worker has leased, and then reads the entries of all keys.
-func (o *Operator) lockEntries(
-	ctx context.Context, c *queue.Change, keys []identity.Key, messages bool,
-) ([]Entry, store.Keys, error) {
-	locked, err := c.LockUnleased(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	entries, err := o.plainEntriesOf(ctx, c.Tx, keys, messages)
-
-	return entries, locked, err
-}
-
-// isInUse reports whether the event has a stored message that lockEntries could not lock, because a worker has it.
-func (e Entry) isInUse(locked store.Keys) bool { return e.IsStored && !locked[e.Key] }
-
-// EraseAll deletes the messages, outputs and steps of events, also under the events' other keys (see [store.Link]), and
-// records the events as processed. It returns how many of the given keys were on record. If messages stay in use for
-// too long, the error is [store.ErrInFlight].
-func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
-	const pause = 100 * time.Millisecond
-
-	start := time.Now()
-
-	for {
-		var n int64
-
-		n, keys, err = o.eraseWithLinks(ctx, keys, make(store.Keys), d)
-		erased += n
-
-		switch {
-		case err != nil || len(keys) == 0:
-			return erased, err
-		case time.Since(start) > o.db.Timing.Erase:
-			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; "+
-				"try again, or pause their consumer first",
-				store.ErrInFlight, len(keys), keys[0])
-		}
-
-		store.Sleep(ctx, pause)
-	}
-}
-
-// eraseWithLinks erases a key only after the keys that it links to. Erasing a key deletes its links, so in the opposite
-// order an interrupted erasure would not find the linked keys again. eraseWithLinks returns the keys that it has left
-// alone because their messages are in use.
-func (o *Operator) eraseWithLinks(
-	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
-) (n int64, busy []identity.Key, err error) {
-	for _, key := range keys {
-		visited[key] = true
-	}
-
-	links := make(map[identity.Key][]identity.Key)
-
-	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
-		n += erased
-		busy = append(busy, left.busy...)
-		maps.Copy(links, left.links)
-
-		return err
-	})
-	if err != nil {
-		return n, busy, err
-	}
-
-	for key, linked := range links {
-		var erased int64
-
-		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
-		if err == nil && len(left) == 0 {
-			// The linked keys are now visited, so this call no longer postpones key for them.
-			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
-		}
-
-		n += erased
-		if err != nil {
-			return n, busy, err
-		}
-
-		if len(left) > 0 {
-			busy = append(busy, key)
-		}
-	}
-
-	return n, busy, nil
-}
-
-// unerased has the keys that a transaction has left alone.
-type unerased struct {
-	busy  []identity.Key                  // their messages are in use
-	links map[identity.Key][]identity.Key // their linked keys, which must be erased first
-}
-
-func (o *Operator) eraseOnShard(
-	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
-) (n int64, left unerased, err error) {
-	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, c, keys, false)
-		if err != nil {
-			return 0, err
-		}
-
-		if err := o.AddResolutions(ctx, c.Tx, entries); err != nil {
-			return 0, err
-		}
-
-		var erased []Entry
-
-		links := make(map[identity.Key][]store.Link)
-		left = unerased{links: make(map[identity.Key][]identity.Key)}
-
-		for _, e := range entries {
-			links[e.Key], err = c.Tx.ReadLinks(ctx, e.Key)
-			linked := unvisited(links[e.Key], visited)
-
-			switch {
-			case err != nil:
-				return 0, err
-			case e.isInUse(locked):
-				left.busy = append(left.busy, e.Key)
-			case len(linked) > 0:
-				left.links[e.Key] = linked
-			default:
-				erased = append(erased, e)
-			}
-		}
-
-		if err := c.Abandon(ctx, KeysOfEntries(erased)); err != nil {
-			return 0, err
-		}
-
-		// Start from keys and not from the entries: an event whose attempts have all been rolled back has steps, but no
-		// record and therefore no entry.
-		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
-			return slices.Contains(left.busy, key) || left.links[key] != nil
-		})
-
-		if err := c.DeleteResults(ctx, idle); err != nil {
-			return 0, err
-		}
-
-		if err := o.recordResolutions(ctx, c.Tx, erased, wire.Erased, d); err != nil {
-			return 0, err
-		}
-
-		return len(erased), restorePlaceholders(ctx, c.Tx, KeysOfEntries(erased), links)
-	})
-
-	return n, left, err
-}
-
-func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
-	for _, l := range links {
-		if !visited[l.To] {
-			keys = append(keys, l.To)
-		}
-	}
-
-	return keys
-}
-
-// restorePlaceholders restores the links that mark records as placeholders, which the erasure has deleted. A
-// placeholder makes processes that still use a former identity skip the event; see inbox.WithFormerIdentity. Without
-// its link, it would look like their own record, and other events with that former identity would be skipped as
-// duplicates.
-func restorePlaceholders(
-	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
-) error {
-	for _, key := range erased {
-		for _, l := range links[key] {
-			if l.Relation != store.CurrentIdentity {
-				continue
-			}
-
-			if err := tx.KeepLink(ctx, key, l); err != nil {
-				return err
-			}
 		}
 	}
 

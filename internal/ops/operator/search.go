@@ -2,16 +2,12 @@ package operator
 
 import (
 	"context"
-	"database/sql"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Search selects events. inbox.MessageQuery documents its fields.
@@ -21,18 +17,10 @@ type Search struct {
 	Limit                  int
 }
 
-// Candidate is a row that a search has scanned.
-type Candidate struct {
-	store.Position
-
-	LastError string
-	BytesRead int
-	HasText   bool // the text is somewhere in the row's data, not necessarily in a payload; true for an empty text
-}
-
-// ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
-func ScanCandidate(rows *sql.Rows, c *Candidate) error {
-	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.LastError, &c.BytesRead, &c.HasText)
+// Match is an entry without its message, and the part of its data that has matched.
+type Match struct {
+	Entry
+	Part string
 }
 
 // No index can find a substring, so one call scans a limited number of rows and bytes.
@@ -49,6 +37,42 @@ const (
 type budget struct{ rows, bytes, misses int }
 
 func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 0 }
+
+// SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
+func (o *Operator) SearchPlaces(
+	ctx context.Context, s Search, from Bookmark,
+) (found []Match, next Bookmark, err error) {
+	wanted := s.Limit
+	left := budget{maxScanned, maxScannedBytes, maxMisses}
+
+	for next = from; ; next = (Bookmark{next.Place + 1, beforeFirst}) {
+		if !next.IsEnd() && !s.covers(next.Place) {
+			continue
+		}
+
+		if next.IsEnd() || len(found) == wanted || !left.remains() {
+			return found, next, nil
+		}
+
+		var more []Match
+
+		s.Limit = wanted - len(found)
+		more, next.Position, err = o.searchPlace(ctx, s, next, &left)
+		if err != nil {
+			return nil, next, err
+		}
+
+		for _, m := range more {
+			if !slices.ContainsFunc(found, func(earlier Match) bool { return earlier.Key == m.Key }) {
+				found = append(found, m)
+			}
+		}
+
+		if next.Position != (store.Position{}) { // the search has stopped before the end of this place
+			return found, next, nil
+		}
+	}
+}
 
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
 // continue. That position is zero if all dead letters have been scanned.
@@ -210,135 +234,4 @@ func (o *Operator) readMatches(
 	}
 
 	return matches, read, nil
-}
-
-// Head is the beginning of an encoded message.
-type Head struct {
-	Key  identity.Key
-	Data []byte
-}
-
-// ScanHead reads the columns key and data.
-func ScanHead(rows *sql.Rows, h *Head) error { return rows.Scan(&h.Key, &h.Data) }
-
-// Blockage is a dead letter's ordering key, and the number of messages that wait for it.
-type Blockage struct {
-	Key         identity.Key
-	OrderingKey store.OrderingKey
-	Behind      int64
-}
-
-// ScanBlockage reads the columns key, ordering key and count.
-func ScanBlockage(rows *sql.Rows, b *Blockage) error {
-	return rows.Scan(&b.Key, &b.OrderingKey, &b.Behind)
-}
-
-// MaxBehind limits the count of the messages behind a dead letter.
-const MaxBehind = 1000
-
-// headSize covers the event, topic and UUID of nearly all messages. For longer ids, heads of up to maxHeadSize are
-// read.
-const (
-	headSize    = 2048
-	maxHeadSize = 8 << 20
-)
-
-// Summarize returns the events with the given keys, in the same order. It reads each message's event, topic and UUID,
-// but not its payload, metadata or history.
-func (o *Operator) Summarize(ctx context.Context, keys []identity.Key) ([]Entry, error) {
-	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) {
-		entries, err := o.entriesOf(ctx, tx, keys, false)
-		if err != nil {
-			return nil, err
-		}
-
-		return entries, o.addHeads(ctx, tx, entries)
-	})
-}
-
-// find reads the entries of keys on all shards, and describes the ordering keys that they block.
-func (o *Operator) find(
-	ctx context.Context, keys []identity.Key, read func(tx *store.Tx) ([]Entry, error),
-) ([]Entry, error) {
-	entries, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
-		entries, err := read(tx)
-		if err != nil {
-			return nil, err
-		}
-
-		return entries, o.addBlockages(ctx, tx, entries)
-	})
-	sortLike(keys, entries)
-
-	return entries, err
-}
-
-// selectEntries returns the keys of the entries that meet a condition, and these entries by key.
-func selectEntries(entries []Entry, condition func(e Entry) bool) (keys []identity.Key, byKey map[identity.Key]*Entry) {
-	byKey = make(map[identity.Key]*Entry)
-
-	for i, e := range entries {
-		if condition(e) {
-			keys = append(keys, e.Key)
-			byKey[e.Key] = &entries[i]
-		}
-	}
-
-	return keys, byKey
-}
-
-func (o *Operator) addHeads(ctx context.Context, tx *store.Tx, entries []Entry) error {
-	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.IsStored })
-
-	for size := headSize; len(keys) > 0; size *= 16 {
-		heads, err := o.Heads(ctx, tx, keys, size)
-		if err != nil {
-			return err
-		}
-
-		keys = nil
-
-		for _, h := range heads {
-			stored, err := wire.DecodeHead(h.Data)
-
-			switch {
-			case err == nil:
-				byKey[h.Key].Stored = stored
-			case errors.Is(err, wire.ErrTruncated) && len(h.Data) == size && size < maxHeadSize:
-				keys = append(keys, h.Key)
-			default:
-				byKey[h.Key].noteUnreadable(err)
-			}
-		}
-	}
-
-	return nil
-}
-
-func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Entry) error {
-	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.Blocking })
-
-	for chunk := range slices.Chunk(keys, scanPage) {
-		blockages, err := o.CountBehind(ctx, tx, chunk, MaxBehind)
-		if err != nil {
-			return err
-		}
-
-		// Show the ordering key as a number, unless its name is found below.
-		for _, b := range blockages {
-			byKey[b.Key].OrderingKey = fmt.Sprintf("#%016x", int64(b.OrderingKey))
-			byKey[b.Key].Behind = b.Behind
-		}
-
-		names, err := o.StepsWithPrefix(ctx, tx, chunk, queue.OrderingKeyStep)
-		if err != nil {
-			return err
-		}
-
-		for _, s := range names {
-			byKey[s.Key].OrderingKey = string(s.Result)
-		}
-	}
-
-	return nil
 }

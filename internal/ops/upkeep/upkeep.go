@@ -128,31 +128,6 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	return nil
 }
 
-// takeLeaseWhenUp takes the lease, and waits during an outage. It hides a missing privilege from Outages.Hold and
-// returns that error at once, because Hold would wait for the privilege, and log that wait as if messages were held.
-func (u *Upkeep) takeLeaseWhenUp(ctx context.Context, owner identity.Key) error {
-	var denial error
-
-	err := u.DB.Outages.Hold(ctx, func() error {
-		err := u.takeLease(ctx, owner, u.DB.Timing.UpkeepLease)
-		if u.isForbidden(err) {
-			denial = err
-			err = nil
-		}
-
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	return denial
-}
-
-func (u *Upkeep) isForbidden(err error) bool {
-	return u.DB.Engine.ClassifyError(err) == store.Forbidden
-}
-
 // lead does the duties until ctx ends or the lease is lost.
 func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 	u.Logger.Debug("Inbox acquired the upkeep lease", u.fields())
@@ -275,83 +250,4 @@ func catchPanic(fn func() error) (err error) {
 
 func (u *Upkeep) fields() watermill.LogFields {
 	return watermill.LogFields{"table": u.DB.Tables.Ledger.String()}
-}
-
-// takeInterval returns the pause between attempts to take or renew the lease. The lease is a row that belongs to its
-// owner until a time on the database's clock. It is not tied to a session, so it works behind a proxy that uses
-// different connections for different transactions.
-func (u *Upkeep) takeInterval() time.Duration { return u.DB.Timing.UpkeepLease / 4 }
-
-// errOtherLeads is returned when another process has the lease.
-var errOtherLeads = errors.New("another process runs the upkeep")
-
-// takeLease takes or renews the lease for an owner. The lease only avoids duplicate work: it is safe for several
-// processes to do the duties at once, as happens when a process was suspended for longer than its lease. So no other
-// transaction of the upkeep has to check the lease.
-func (u *Upkeep) takeLease(ctx context.Context, owner identity.Key, d time.Duration) error {
-	// Without a timeout, a silent server would hide that the lease is lost.
-	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease)
-	defer cancel()
-
-	var leads bool
-
-	err := u.DB.Autocommit(ctx, lockWait, func(ctx context.Context, tx *store.Tx) (err error) {
-		leads, err = u.DB.Upkeep.Lead(ctx, tx, "lead", owner, d)
-
-		return err
-	})
-	if err == nil && !leads {
-		return errOtherLeads
-	}
-
-	return err
-}
-
-// renewUntilLost renews the lease until it is lost or ctx ends, and returns why.
-func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
-	renewed := time.Now()
-
-	for {
-		store.Sleep(ctx, u.takeInterval())
-
-		start := time.Now()
-		err := u.takeLease(ctx, owner, u.DB.Timing.UpkeepLease)
-
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case err == nil:
-			renewed = start
-		case errors.Is(err, errOtherLeads):
-			return err
-		case time.Since(renewed) > u.DB.Timing.UpkeepLease:
-			return fmt.Errorf("the lease could not be renewed in time: %w", err)
-		}
-	}
-}
-
-// resign gives the lease up, so that another process can take over at once. If this fails, the lease expires.
-func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), u.DB.Timing.Resign)
-	defer cancel()
-
-	_ = u.takeLease(ctx, owner, 0) // a lease of length 0 ends at once
-}
-
-// Long work only runs for a share of the time, to leave processors and disk to the consumers.
-const (
-	minPurgingShare = 0.1
-	maxPurgingShare = 0.5
-	longestRest     = 5 * time.Second // so that a batch that had to wait does not cause an endless pause
-)
-
-// restAfter returns the pause after a batch, for work that should run for a share of the time.
-func restAfter(took time.Duration, share float64) time.Duration {
-	return min(time.Duration(float64(took)*(1/share-1)), longestRest)
-}
-
-// defaultShare returns the share of its time that a purge may work. It is a tenth at first. Once a pass has taken half
-// of the interval between passes, the share grows up to a half, since purging must keep up with new events.
-func defaultShare(elapsed, interval time.Duration) float64 {
-	return min(max(minPurgingShare, minPurgingShare*2*elapsed.Seconds()/interval.Seconds()), maxPurgingShare)
 }

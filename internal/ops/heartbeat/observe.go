@@ -1,0 +1,100 @@
+package heartbeat
+
+import (
+	"crypto/rand"
+	"os"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// observe returns the heartbeat that follows the last committed heartbeat.
+func (w *Writer) observe(now store.Time, stopped bool) Beat {
+	isFirstCall := w.last.ID == ""
+	if isFirstCall {
+		w.last = describeProcess()
+		w.last.Started = now - store.Time(time.Since(w.created).Microseconds())
+	}
+
+	next := w.last
+	next.At = now
+	// Readers multiply Interval by missedBeats to decide when the process is silent.
+	next.Interval = w.db.Timing.Silence / missedBeats
+	next.Stopped = stopped
+	next.Consumers = make(map[string]ConsumerState)
+	next.Recent = make(map[string]Series)
+	next.Failing = nil
+	next.OnDemand = w.tracker.OnDemand.Load()
+	next.Topics = make(map[string]Readiness)
+
+	handlers := w.tracker.handlers()
+	listsAll := w.tracker.addQuietHandlers(handlers)
+	next.ListsAll = listsAll && !w.tracker.awaitsFirstConsumer()
+	next.Handlers = w.tracker.HandlerNames()
+
+	if w.tracker.Publishing != nil {
+		next.Publishing = w.tracker.Publishing()
+	}
+
+	for _, p := range w.announced() {
+		topic := identity.Printable(p.Topic)
+		next.Topics[topic] = readinessOf(p.Err(), w.last.readyUntil(w.last.Topics[topic]))
+	}
+
+	for consumer, counters := range w.tracker.all() {
+		name := identity.Printable(consumer)
+		if _, taken := next.Consumers[name]; taken || name == "" { // long names may be cut to the same text
+			continue
+		}
+
+		state := counters.observe()
+		counts := state.follow(w.last.Consumers[name], now)
+
+		added := Series{}
+		if counts != (Counts{}) {
+			added[minuteOf(now)] = Point{Counts: counts}
+		}
+
+		_, handlerRuns := handlers[consumer]
+		state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(w.last.Consumers[name].Readiness))
+		next.Consumers[name] = state
+		routersHaveEnded := counters.isHandler && len(handlers) == 0
+		next.ListsAll = next.ListsAll || routersHaveEnded
+		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
+
+		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {
+			next.Recent[name] = recent
+		}
+	}
+
+	return next
+}
+
+const libraryPath = "github.com/watermill-inbox/inbox"
+
+// Program returns the path of this process's main package, or "".
+func Program() string { return describeProcess().Program }
+
+func describeProcess() Beat {
+	host, _ := os.Hostname() // a process without a name is still worth reporting
+	b := Beat{ID: strings.ToLower(rand.Text()), Host: identity.Printable(host), PID: os.Getpid()}
+
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return b
+	}
+
+	b.Program = identity.Printable(info.Path)
+	b.Version = info.Main.Version
+
+	for _, module := range append(info.Deps, &info.Main) {
+		if module.Path == libraryPath {
+			b.Library = module.Version
+		}
+	}
+
+	return b
+}

@@ -1,0 +1,183 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// EraseAll deletes the messages, outputs and steps of events, also under the events' other keys (see [store.Link]), and
+// records the events as processed. It returns how many of the given keys were on record. If messages stay in use for
+// too long, the error is [store.ErrInFlight].
+func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
+	const pause = 100 * time.Millisecond
+
+	start := time.Now()
+
+	for {
+		var n int64
+
+		n, keys, err = o.eraseWithLinks(ctx, keys, make(store.Keys), d)
+		erased += n
+
+		switch {
+		case err != nil || len(keys) == 0:
+			return erased, err
+		case time.Since(start) > o.db.Timing.Erase:
+			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; "+
+				"try again, or pause their consumer first",
+				store.ErrInFlight, len(keys), keys[0])
+		}
+
+		store.Sleep(ctx, pause)
+	}
+}
+
+// eraseWithLinks erases a key only after the keys that it links to. Erasing a key deletes its links, so in the opposite
+// order an interrupted erasure would not find the linked keys again. eraseWithLinks returns the keys that it has left
+// alone because their messages are in use.
+func (o *Operator) eraseWithLinks(
+	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
+) (n int64, busy []identity.Key, err error) {
+	for _, key := range keys {
+		visited[key] = true
+	}
+
+	links := make(map[identity.Key][]identity.Key)
+
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
+		n += erased
+		busy = append(busy, left.busy...)
+		maps.Copy(links, left.links)
+
+		return err
+	})
+	if err != nil {
+		return n, busy, err
+	}
+
+	for key, linked := range links {
+		var erased int64
+
+		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
+		if err == nil && len(left) == 0 {
+			// The linked keys are now visited, so this call no longer postpones key for them.
+			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
+		}
+
+		n += erased
+		if err != nil {
+			return n, busy, err
+		}
+
+		if len(left) > 0 {
+			busy = append(busy, key)
+		}
+	}
+
+	return n, busy, nil
+}
+
+// unerased has the keys that a transaction has left alone.
+type unerased struct {
+	busy  []identity.Key                  // their messages are in use
+	links map[identity.Key][]identity.Key // their linked keys, which must be erased first
+}
+
+func (o *Operator) eraseOnShard(
+	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
+) (n int64, left unerased, err error) {
+	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
+		entries, locked, err := o.lockEntries(ctx, c, keys, false)
+		if err != nil {
+			return 0, err
+		}
+
+		if err := o.AddResolutions(ctx, c.Tx, entries); err != nil {
+			return 0, err
+		}
+
+		var erased []Entry
+
+		links := make(map[identity.Key][]store.Link)
+		left = unerased{links: make(map[identity.Key][]identity.Key)}
+
+		for _, e := range entries {
+			links[e.Key], err = c.Tx.ReadLinks(ctx, e.Key)
+			linked := unvisited(links[e.Key], visited)
+
+			switch {
+			case err != nil:
+				return 0, err
+			case e.isInUse(locked):
+				left.busy = append(left.busy, e.Key)
+			case len(linked) > 0:
+				left.links[e.Key] = linked
+			default:
+				erased = append(erased, e)
+			}
+		}
+
+		if err := c.Abandon(ctx, KeysOfEntries(erased)); err != nil {
+			return 0, err
+		}
+
+		// Start from keys and not from the entries: an event whose attempts have all been rolled back has steps, but no
+		// record and therefore no entry.
+		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
+			return slices.Contains(left.busy, key) || left.links[key] != nil
+		})
+
+		if err := c.DeleteResults(ctx, idle); err != nil {
+			return 0, err
+		}
+
+		if err := o.recordResolutions(ctx, c.Tx, erased, wire.Erased, d); err != nil {
+			return 0, err
+		}
+
+		return len(erased), restorePlaceholders(ctx, c.Tx, KeysOfEntries(erased), links)
+	})
+
+	return n, left, err
+}
+
+func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
+	for _, l := range links {
+		if !visited[l.To] {
+			keys = append(keys, l.To)
+		}
+	}
+
+	return keys
+}
+
+// restorePlaceholders restores the links that mark records as placeholders, which the erasure has deleted. A
+// placeholder makes processes that still use a former identity skip the event; see inbox.WithFormerIdentity. Without
+// its link, it would look like their own record, and other events with that former identity would be skipped as
+// duplicates.
+func restorePlaceholders(
+	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
+) error {
+	for _, key := range erased {
+		for _, l := range links[key] {
+			if l.Relation != store.CurrentIdentity {
+				continue
+			}
+
+			if err := tx.KeepLink(ctx, key, l); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}

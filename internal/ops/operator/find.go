@@ -1,0 +1,128 @@
+package operator
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// Find returns the events with the given keys, in the same order, and skips keys that are not on record. If brief, it
+// leaves out the messages.
+func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
+	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
+}
+
+// FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their
+// messages. A UUID also matches in lower or upper case. If a consumer and source have an exact match, their other
+// spellings are left out.
+func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
+	lowest, highest := identity.KeyRange(id)
+
+	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
+		keys, err := o.Search(ctx, tx, producer.Spellings(identity.Printable(id)), lowest, highest)
+		if err != nil {
+			return nil, err
+		}
+
+		return o.entriesOf(ctx, tx, keys, !brief)
+	})
+
+	exact := make(map[[2]string]bool)
+
+	for _, e := range entries {
+		if e.Event.ID == id {
+			exact[[2]string{e.Event.Consumer, e.Event.Source}] = true
+		}
+	}
+
+	entries = slices.DeleteFunc(entries, func(e Entry) bool {
+		return e.Event.ID != id && exact[[2]string{e.Event.Consumer, e.Event.Source}]
+	})
+	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
+
+	return entries, err
+}
+
+// Details returns the encoded outputs of an event, and the results of its steps.
+func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []store.Step, err error) {
+	steps, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]store.Step, error) {
+		r, err := o.db.Ledger.Record(ctx, tx, key, true)
+		if err != nil {
+			return nil, err
+		}
+
+		if r.Known {
+			outputs = r.Outputs
+		}
+
+		return o.db.Ledger.Steps(ctx, tx, key)
+	})
+
+	return outputs, steps, err
+}
+
+// find reads the entries of keys on all shards, and describes the ordering keys that they block.
+func (o *Operator) find(
+	ctx context.Context, keys []identity.Key, read func(tx *store.Tx) ([]Entry, error),
+) ([]Entry, error) {
+	entries, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
+		entries, err := read(tx)
+		if err != nil {
+			return nil, err
+		}
+
+		return entries, o.addBlockages(ctx, tx, entries)
+	})
+	sortLike(keys, entries)
+
+	return entries, err
+}
+
+func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Entry) error {
+	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.Blocking })
+
+	for chunk := range slices.Chunk(keys, scanPage) {
+		blockages, err := o.CountBehind(ctx, tx, chunk, MaxBehind)
+		if err != nil {
+			return err
+		}
+
+		// Show the ordering key as a number, unless its name is found below.
+		for _, b := range blockages {
+			byKey[b.Key].OrderingKey = fmt.Sprintf("#%016x", int64(b.OrderingKey))
+			byKey[b.Key].Behind = b.Behind
+		}
+
+		names, err := o.StepsWithPrefix(ctx, tx, chunk, queue.OrderingKeyStep)
+		if err != nil {
+			return err
+		}
+
+		for _, s := range names {
+			byKey[s.Key].OrderingKey = string(s.Result)
+		}
+	}
+
+	return nil
+}
+
+// MaxBehind limits the count of the messages behind a dead letter.
+const MaxBehind = 1000
+
+// Blockage is a dead letter's ordering key, and the number of messages that wait for it.
+type Blockage struct {
+	Key         identity.Key
+	OrderingKey store.OrderingKey
+	Behind      int64
+}
+
+// ScanBlockage reads the columns key, ordering key and count.
+func ScanBlockage(rows *sql.Rows, b *Blockage) error {
+	return rows.Scan(&b.Key, &b.OrderingKey, &b.Behind)
+}

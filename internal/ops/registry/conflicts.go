@@ -1,0 +1,104 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+type conflict struct {
+	Name    string     `json:"name"` // the warning's name; earlier versions leave it empty
+	Problem string     `json:"problem"`
+	Fix     string     `json:"fix"`
+	Noticed store.Time `json:"noticed"`
+
+	warning advice.Warning // set only in the process that has found the conflict
+}
+
+// findConflict returns the most serious conflict of a consumer with the stored records, or the zero value.
+func (r *Registry) findConflict(name string, current record, stored map[string]record) conflict {
+	previous, known := stored[name]
+	if known {
+		if c := current.compare(previous); c.exists() {
+			return c
+		}
+	}
+
+	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
+		other := stored[otherName]
+		// Compare only with consumers that this process does not run, and that have started recently.
+		if r.HasSeen(otherName) || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
+			continue
+		}
+
+		sameService := current.isSameService(other)
+		sameTopic := current.Topic != "" && current.Topic == other.Topic
+
+		switch {
+		case sameService && sameTopic && !known && !current.HasFormerIdentity:
+			return conflictOf(advice.RenamedConsumer.With(otherName))
+		case !sameService && current.Retention != other.Retention:
+			return conflictOf(advice.DifferentRetention.With(otherName))
+		}
+	}
+
+	return conflict{}
+}
+
+// compare returns the conflict between two processes of one consumer.
+func (r record) compare(previous record) conflict {
+	switch {
+	case !r.isSameService(previous):
+		return conflictOf(advice.SharedConsumer.With(previous.Program, previous.Schema, r.Program, r.Schema))
+	case !r.HasFormerIdentity && r.Options != previous.Options:
+		return conflictOf(advice.ChangedSetting.With("identity options", previous.Options, r.Options))
+	case !r.HasFormerIdentity && r.TopicIsSource && previous.TopicIsSource && r.Topic != previous.Topic:
+		return conflictOf(advice.ChangedSetting.With("topic", previous.Topic, r.Topic))
+	case r.Retention > 0 && r.Retention < previous.Retention:
+		return conflictOf(advice.ShortenedRetention.With(previous.Retention, r.Retention))
+	default:
+		return conflict{}
+	}
+}
+
+// retiredAfter is the time without a start after which a consumer is no longer compared with other consumers.
+const retiredAfter = 30 * 24 * time.Hour
+
+func (r record) isSameService(other record) bool {
+	return r.Program == other.Program && r.Schema == other.Schema
+}
+
+// Conflicts returns the conflicts that any process has noticed within the last day.
+func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err error) {
+	stored, now, err := r.read(ctx)
+
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		if c := stored[name].Conflict; c.exists() && now.Time().Sub(c.Noticed.Time()) < reportedFor {
+			problem := fmt.Sprintf("consumer %q %s", name, c.Problem)
+			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: problem, Fix: c.remedy()})
+		}
+	}
+
+	return risks, err
+}
+
+// exists reports false for the zero value, which stands for no conflict.
+func (c conflict) exists() bool { return c.Problem != "" }
+
+// remedy returns the fix, with a link to the manual if the name is known.
+func (c conflict) remedy() string {
+	if c.Name == "" {
+		return c.Fix
+	}
+
+	return c.Fix + "; see " + advice.Link(c.Name)
+}
+
+func conflictOf(w advice.Warning) conflict {
+	return conflict{Name: w.Name, Problem: w.Problem, Fix: w.Fix, warning: w}
+}

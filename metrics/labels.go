@@ -1,0 +1,47 @@
+package metrics
+
+import (
+	"sync"
+)
+
+// consumerLabels limits the number of values of the label consumer.
+type consumerLabels struct {
+	max   int
+	onNew func(label string) // called for each new label
+
+	mu    sync.RWMutex
+	known map[string]string
+}
+
+// other is the label of consumers beyond the limit.
+const other = "other"
+
+func (c *consumerLabels) of(consumer string) string {
+	c.mu.RLock()
+	label, ok := c.known[consumer]
+	c.mu.RUnlock()
+
+	if ok {
+		return label
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if label, ok := c.known[consumer]; ok {
+		return label
+	}
+
+	if len(c.known) >= c.max {
+		return other
+	}
+
+	if c.known == nil {
+		c.known = make(map[string]string)
+	}
+
+	c.known[consumer] = validUTF8(consumer)
+	c.onNew(c.known[consumer])
+
+	return c.known[consumer]
+}
