@@ -2,14 +2,9 @@ package admit
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/core/claims"
-	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -98,113 +93,4 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 	}
 
 	return attempt.New(setup, attempt.State{Claim: claim}), nil
-}
-
-// InTx returns the call for an inbox.InTx that completes a dispatched message, and the attempt's state before the call.
-// The caller sets Run, and must pass the call to [process.Processor.Process].
-func InTx(
-	ctx context.Context, a *attempt.Attempt, msg *message.Message, s process.Scheduler,
-) (*process.Call, attempt.State, error) {
-	c := &process.Call{
-		Attempt:   a,
-		Context:   ctx,
-		Message:   msg,
-		InTx:      true,
-		Nested:    isNested(attempt.From(ctx)),
-		Scheduler: s,
-		Ticket:    ordering.Unordered,
-	}
-	state, err := begin(c, attempt.InTx)
-
-	return c, state, err
-}
-
-// begin reserves the attempt's transaction for a call, and attaches the features that the attempt needs.
-func begin(c *process.Call, by attempt.Opener) (attempt.State, error) {
-	state, err := c.Begin(by)
-	if err != nil {
-		return state, fmt.Errorf("inbox: event %s: %w", c.Event.Event, err)
-	}
-
-	c.Claimer = claims.For(c.Attempt, state.Claim)
-
-	if state.Stage == attempt.Deleted {
-		c.Scheduler = completed{c.Scheduler}
-	} else if c.Watchdog != nil {
-		c.Scheduler = watched{c.Scheduler}
-	}
-
-	return state, nil
-}
-
-// completed is the scheduler for a stored message that an earlier call has completed and deleted.
-type completed struct{ process.Scheduler }
-
-// Run implements [process.Scheduler].
-func (completed) Run(*process.Call) attempt.Result { return attempt.Result{Outcome: attempt.Duplicate} }
-
-// watched is a scheduler that pauses the attempt's watchdog except while the user's code runs. If the inbox repeats a
-// run, the time of the earlier run does not count. A run that outlasts the watchdog fails, whatever it returns.
-type watched struct{ process.Scheduler }
-
-// Run implements [process.Scheduler].
-func (w watched) Run(c *process.Call) attempt.Result {
-	dog := c.Watchdog
-	run := c.Run
-
-	left := dog.Pause()
-	defer dog.Resume()
-
-	c.Run = func(ctx context.Context, member *process.Member) (outputs []*message.Message, err error) {
-		dog.ResumeWith(left)
-
-		defer func() {
-			dog.Pause()
-
-			if late := dog.Err(); late != nil {
-				err = late
-			}
-		}()
-
-		return run(ctx, member)
-	}
-
-	return w.Scheduler.Run(c)
-}
-
-// isNested reports whether a context comes from a handler call, in any inbox.
-func isNested(position *attempt.Position) bool {
-	return position.Origin(func(p *attempt.Position) bool { return p.Call != nil }) != nil
-}
-
-// RunningCall returns the position of the innermost handler that is running in a transaction of db, and from which a
-// context comes. It returns nil if there is no such handler.
-func RunningCall(position *attempt.Position, db *store.DB) *attempt.Position {
-	return position.Origin(func(p *attempt.Position) bool {
-		return p.Call != nil && p.Call.Open() && p.Attempt.DB.Same(db)
-	})
-}
-
-// IsAdmitted reports whether the handler that has got msg is already running in a transaction of this inbox. That
-// happens if both the router and the handler have the middleware.
-func (a *Admission) IsAdmitted(msg *message.Message) bool {
-	running := RunningCall(attempt.From(msg.Context()), a.DB)
-
-	return running != nil && running.Message == msg
-}
-
-// PrecedesWrappedHandler reports whether a message is on its way to a handler of inbox.AddHandler, which opens its own
-// transaction in db.
-func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
-	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
-	if p == nil {
-		return false
-	}
-
-	beforeHandler := p.Call == nil && !p.Detached // Detached marks a context of inbox.WithoutTx
-	if !beforeHandler {
-		return false
-	}
-
-	return p.Attempt.State().Wrapped && p.Attempt.Member() == nil // Member is nil until the transaction is open
 }

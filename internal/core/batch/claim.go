@@ -2,7 +2,6 @@ package batch
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -15,15 +14,6 @@ import (
 
 // A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an
 // event that needs more than that unclaimed, and the event then runs alone.
-
-// orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
-func orderingKeyOf(m *process.Member) store.OrderingKey {
-	if claimer, ok := m.Call.Claimer.(*claims.UnlessHeld); ok {
-		return claimer.Key
-	}
-
-	return 0
-}
 
 // findHolds finds out which of the members' ordering keys are held. It is called before the transaction begins.
 func (r *batch) findHolds(ctx context.Context) (err error) {
@@ -134,43 +124,11 @@ func markHeld(members []*process.Member) {
 	}
 }
 
-// setWrote records whether the user's code may have written something for a member.
-func (r *batch) setWrote(m *process.Member, wrote bool) {
-	r.writesMu.Lock()
-	defer r.writesMu.Unlock()
-
-	r.wrote[m] = wrote
-}
-
-// unclaim is called after the batch has failed. A handler that has committed the transaction by itself has also
-// committed the claims of members for which nothing was written. unclaim makes these events unprocessed again. The
-// events are lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
-func (r *batch) unclaim() error {
-	var keys []identity.Key
-
-	r.writesMu.Lock()
-
-	for _, m := range r.Members {
-		if m.Outcome == attempt.Claimed && !r.wrote[m] {
-			keys = append(keys, m.Call.Event.Key)
-		}
+// orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
+func orderingKeyOf(m *process.Member) store.OrderingKey {
+	if claimer, ok := m.Call.Claimer.(*claims.UnlessHeld); ok {
+		return claimer.Key
 	}
 
-	r.writesMu.Unlock()
-
-	// The stamp identifies the rows that this transaction has claimed. Without a stamp, Unclaim cannot find them.
-	if r.Store.Stamp == "" || len(keys) == 0 {
-		return nil
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), process.CleanupTimeout)
-	defer cancel()
-
-	db := r.batches.p.DB
-	err := db.Write(ctx, func(tx *store.Tx) error { return db.Ledger.Unclaim(ctx, tx, r.Store.Stamp, keys) })
-	if err != nil {
-		return fmt.Errorf("undoing claims: %w", err)
-	}
-
-	return nil
+	return 0
 }

@@ -2,6 +2,35 @@ package batch
 
 import "time"
 
+// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the
+// size. The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was
+// faster than the incumbent in the periods before and after.
+//
+// A scheduler reads no clock and is not safe for concurrent use.
+type scheduler struct {
+	sizer       sizer
+	connections int  // the connections that the last call of plan was allowed
+	observed    bool // a transaction has finished
+
+	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
+	records                       [strategies]record
+	period                        tally // the active strategy's results in this period
+	periodStart                   time.Duration
+	round                         int // the slots in use when the period began
+
+	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks,
+	// and one round of new transactions have ended.
+	settling bool
+
+	trialStart, trialDuration time.Duration // the last trial's times, including its settling
+
+	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
+	busyTime     time.Duration
+	running      int
+	runningUnder [strategies]int
+	advancedAt   time.Time
+}
+
 // strategy is a way to spread events over transactions.
 type strategy int
 
@@ -62,35 +91,6 @@ type observation struct {
 	duration time.Duration
 }
 
-// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the
-// size. The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was
-// faster than the incumbent in the periods before and after.
-//
-// A scheduler reads no clock and is not safe for concurrent use.
-type scheduler struct {
-	sizer       sizer
-	connections int  // the connections that the last call of plan was allowed
-	observed    bool // a transaction has finished
-
-	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
-	records                       [strategies]record
-	period                        tally // the active strategy's results in this period
-	periodStart                   time.Duration
-	round                         int // the slots in use when the period began
-
-	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks,
-	// and one round of new transactions have ended.
-	settling bool
-
-	trialStart, trialDuration time.Duration // the last trial's times, including its settling
-
-	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
-	busyTime     time.Duration
-	running      int
-	runningUnder [strategies]int
-	advancedAt   time.Time
-}
-
 // tally sums up observations.
 type tally struct {
 	transactions, batches, finished, inFlight int
@@ -108,24 +108,6 @@ func (t *tally) add(o observation) {
 }
 
 func (t *tally) rate() float64 { return float64(t.finished) / max(t.seconds, 1e-9) }
-
-// record is a strategy's result in the current comparison, and the time of its next trial.
-type record struct {
-	rate  float64
-	pause time.Duration // the latest pause between two trials
-	due   time.Duration // the value of scheduler.busyTime from which the next trial may start
-
-	repaid time.Duration // the busyTime at which the last trial's cost has fallen to trialBudget
-	lostTo float64       // the winner's throughput in that trial
-}
-
-// isDue reports whether the strategy's next trial may start. The pause must be over. In addition, the last trial's cost
-// must be repaid, or the incumbent's current rate must differ from lostTo by more than changeFactor.
-func (r *record) isDue(busyTime time.Duration, rate float64) bool {
-	changed := rate > changeFactor*r.lostTo || changeFactor*rate < r.lostTo
-
-	return busyTime >= r.due && (busyTime >= r.repaid || changed)
-}
 
 // admission identifies a running transaction to the scheduler.
 type admission struct {
@@ -233,120 +215,4 @@ func (s *scheduler) advance(now time.Time) {
 	}
 
 	s.advancedAt = now
-}
-
-func (s *scheduler) endPeriod() {
-	s.sizer.relax(s.period.batches > 0)
-
-	isFirstPeriod := s.periodStart == 0
-
-	switch {
-	case s.active != s.incumbent: // the challenger's trial is over
-		s.records[s.active].rate = s.period.rate()
-		s.trialDuration = s.busyTime - s.trialStart
-		s.activate(s.incumbent)
-	case s.challenger != s.incumbent: // the incumbent's period after the trial is over
-		s.adopt(s.judgeTrial())
-	// Switch without a trial if the incumbent no longer suits the load, or if the first period shows calls over a
-	// network.
-	case !s.isPromising(s.incumbent), isFirstPeriod && s.sizer.fastestCall > localCall.Seconds():
-		s.adopt(wide)
-	default:
-		s.startDueTrial()
-	}
-}
-
-func (s *scheduler) adopt(winner strategy) {
-	s.incumbent = winner
-	s.challenger = winner
-	s.activate(winner)
-}
-
-func (s *scheduler) activate(next strategy) {
-	s.settling = next != s.active
-	s.active = next
-}
-
-// isPromising reports whether a strategy could be the best for the load of the last period.
-func (s *scheduler) isPromising(candidate strategy) bool {
-	p := s.period
-	rate := p.rate()
-	hasBatches := 20*p.batches > p.transactions // more than 5% of the transactions were batches
-
-	switch candidate {
-	case narrow:
-		busy := p.inFlight >= 3*narrowSlots*p.transactions
-		perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
-		couldWin := hasBatches && narrowSlots/perEvent > rate
-
-		return busy && (s.incumbent == narrow || (s.incumbent == wide && couldWin)) && s.allowsLargeBatches()
-	case single:
-		areSmall := p.finished < 2*cautiousSize*p.transactions
-		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
-
-		return s.incumbent == single || (hasBatches && (areSmall || couldWin))
-	default:
-		// The candidate is wide. Without a queue it forms no batches, and would win a tie with single that says nothing
-		// about the next burst.
-		return s.incumbent != single || p.inFlight > 2*s.connections*p.transactions
-	}
-}
-
-func (s *scheduler) startDueTrial() {
-	// Without a network, narrow is probably best, and in a short burst a trial would cost more than it gains.
-	if s.incumbent == narrow && s.busyTime < minTrialPause && s.sizer.fastestCall < localCall.Seconds() {
-		return
-	}
-
-	for _, candidate := range [...]strategy{wide, single, narrow} {
-		isChallenger := candidate != s.incumbent && s.isPromising(candidate)
-		if isChallenger && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
-			s.records[s.incumbent].rate = s.period.rate()
-			s.trialStart = s.busyTime
-			s.challenger = candidate
-			s.activate(candidate)
-
-			return
-		}
-	}
-}
-
-// judgeTrial returns the faster strategy, and schedules the next trial of the slower strategy.
-func (s *scheduler) judgeTrial() strategy {
-	incumbent := &s.records[s.incumbent]
-	challenger := &s.records[s.challenger]
-	incumbent.rate = (incumbent.rate + s.period.rate()) / 2
-
-	toBeat := s.score(s.incumbent)
-	score := s.score(s.challenger)
-	if score >= toBeat {
-		*incumbent = record{due: s.busyTime + minTrialPause} // soon, because the result may be noise
-
-		return s.challenger
-	}
-
-	lost := s.trialDuration.Seconds() * (1 - score/toBeat)
-	affordable := time.Duration(lost / trialBudget * float64(time.Second))
-	challenger.pause = min(max(minTrialPause, affordable, 2*challenger.pause), maxTrialPause[s.challenger])
-	challenger.due = s.busyTime + challenger.pause
-
-	// If a batching strategy has lost, its next trial also waits until this trial's cost is repaid. The strategy single
-	// is exempt, because a wrong verdict must not keep batching slower than no batching for long.
-	if s.challenger != single {
-		challenger.repaid = s.busyTime + min(affordable, maxCostlyTrialPause)
-		challenger.lostTo = toBeat
-	}
-
-	return s.incumbent
-}
-
-// score returns a strategy's throughput. Below saturation all strategies keep up, and wide has the lowest latency, so
-// wide wins a tie.
-func (s *scheduler) score(of strategy) float64 {
-	rate := s.records[of].rate
-	if of == wide {
-		return 1.03 * rate // a difference of up to 3% counts as a tie
-	}
-
-	return rate
 }

@@ -38,6 +38,23 @@ type sizer struct {
 	subtransactions float64 // the recent peak of savepoints per handler call
 }
 
+// size returns the largest worthwhile batch for calls that take callTime seconds. With 0, timings are ignored.
+func (s *sizer) size(callTime float64) int {
+	// A failure wastes the calls up to the failing call, (size+1)/2 on average. Division by zero yields +Inf: no limit.
+	size := min(s.conflictLimit, 2*maxRepeated/s.failureRate-1, maxSubtransactions/math.Round(s.subtransactions))
+
+	if callTime > 0 {
+		size = min(size, targetHold.Seconds()/callTime)
+	}
+
+	if callTime > 0 && s.overhead > 0 {
+		// This size minimises overhead/size + failureRate*size/2*(handlerTime+overhead), the avoidable time per event.
+		size = min(size, math.Sqrt(2*s.overheadShare()/s.failureRate))
+	}
+
+	return max(1, int(size))
+}
+
 func (s *sizer) observe(under strategy, o observation) {
 	s.subtransactions = max(s.subtransactions, float64(o.subtransactions))
 
@@ -89,23 +106,6 @@ func (s *sizer) relax(hadBatches bool) {
 	}
 
 	s.subtransactions *= 0.99 // an old peak fades slowly
-}
-
-// size returns the largest worthwhile batch for calls that take callTime seconds. With 0, timings are ignored.
-func (s *sizer) size(callTime float64) int {
-	// A failure wastes the calls up to the failing call, (size+1)/2 on average. Division by zero yields +Inf: no limit.
-	size := min(s.conflictLimit, 2*maxRepeated/s.failureRate-1, maxSubtransactions/math.Round(s.subtransactions))
-
-	if callTime > 0 {
-		size = min(size, targetHold.Seconds()/callTime)
-	}
-
-	if callTime > 0 && s.overhead > 0 {
-		// This size minimises overhead/size + failureRate*size/2*(handlerTime+overhead), the avoidable time per event.
-		size = min(size, math.Sqrt(2*s.overheadShare()/s.failureRate))
-	}
-
-	return max(1, int(size))
 }
 
 // overheadShare returns the part of an unbatched transaction's time that batching can save.

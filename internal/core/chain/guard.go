@@ -98,32 +98,3 @@ func timesOutInOutage(msg *message.Message, outside stack) bool {
 func (g *Guard) warn(msg *message.Message, w advice.Warning) {
 	g.Advice.Warn(w, message.HandlerNameFromCtx(msg.Context()))
 }
-
-// ReportCalls tells the subscriber that has dispatched a message about each call of h, and about the middlewares in
-// front of h.
-func ReportCalls(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) (outputs []*message.Message, err error) {
-		a, ok := attempt.From(msg.Context()).Dispatched()
-		if !ok {
-			return h(msg)
-		}
-
-		a.NoteEntry()
-		if a.Source.IsSampled() {
-			a.Source.NoteMiddlewares(Outside() | attempt.Inspected)
-		}
-
-		succeeded := false
-
-		defer func() { // a breaker also counts panics
-			if !succeeded {
-				a.Source.NoteFailure()
-			}
-		}()
-
-		outputs, err = h(msg)
-		succeeded = err == nil
-
-		return outputs, err
-	}
-}

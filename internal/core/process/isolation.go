@@ -1,115 +1,42 @@
 package process
 
 import (
-	"context"
 	"database/sql"
 	"errors"
-	"slices"
 
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
-	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
-// snapshot of the first. It asks for the server's level once per consumer.
-func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
-	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
-	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
-	if len(t.Members) == 1 || !ok || hasLevel {
-		return nil
+// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
+// and otherwise sql.LevelDefault.
+func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
+	chosen = c.settings.isolation
+	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
+		chosen = *learned
 	}
 
-	known := &t.first.Call.consumer.serverIsolation
-	if known.Load() == nil {
-		tx, err := t.p.DB.Begin(ctx, nil)
-		if err != nil {
-			return err
-		}
-
-		level, err := keeper.DefaultIsolation(ctx, tx)
-		tx.End(err)
-		if err != nil {
-			return err
-		}
-
-		known.Store(&level)
+	if chosen != sql.LevelDefault {
+		return &sql.TxOptions{Isolation: chosen}, chosen
 	}
 
-	if *known.Load() != sql.LevelRepeatableRead {
-		return nil
+	return p.ConfiguredOptions(c), chosen
+}
+
+// ConfiguredOptions returns the transaction options that the user has set for a call's consumer, or nil.
+func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
+	if opts, ok := p.ConsumerOptions[c.Event.Consumer]; ok {
+		return opts
 	}
 
-	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
-	needsGapLocks := func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }
-
-	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
-	t.isolation = sql.LevelSerializable
-	if slices.ContainsFunc(t.Members, reads) && !slices.ContainsFunc(t.Members, needsGapLocks) {
-		t.isolation = sql.LevelReadCommitted
-	}
-
-	t.options = &sql.TxOptions{Isolation: t.isolation}
-
-	return nil
+	return p.Options
 }
 
 // hasChosenIsolation reports whether the inbox has chosen the transaction's isolation level. Otherwise the level is the
 // user's configured level or the server's default.
 func (t *Transaction) hasChosenIsolation() bool { return t.isolation != sql.LevelDefault }
-
-// learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
-// to reads, so a handler that needs gap locks keeps its batches unless it also reads. Outside a batch, the server's
-// default level may be enough for such a handler.
-func (t *Transaction) learnForBatches() {
-	m := t.running.Load()
-	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
-		return
-	}
-
-	c := m.Call
-	logger := t.p.DB.Settings.Logger
-
-	needsGapLocks, hasRead := t.Session.LocksAndReads()
-	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
-		c.consumer.needsGapLocks.Store(true)
-	}
-
-	if hasRead && !c.consumer.reads.Load() {
-		c.consumer.reads.Store(true)
-	}
-
-	switch {
-	case !t.Store.Batch: // the findings below concern only batches
-	// Either the configured level has proved unfit for the batch, or the batch would need SERIALIZABLE for a handler
-	// that reads.
-	case !t.hasChosenIsolation() && t.Session.NeededIsolation() != sql.LevelDefault,
-		t.hasChosenIsolation() && hasRead && c.consumer.needsGapLocks.Load():
-		wasKnown := c.consumer.avoidsBatches.Swap(true)
-		if !wasKnown {
-			logger.Info("Inbox now runs a handler without batches, "+
-				"in which its reads would be outdated or take locks; "+
-				"WithConsumerTxOptions with READ COMMITTED or SERIALIZABLE keeps the batches", c.Event.LogFields())
-		}
-	case t.isolation == sql.LevelSerializable && t.Session.IsExposed():
-		wasKnown := c.consumer.hasUnseenBatches.Swap(true)
-		if !wasKnown {
-			logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
-				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes, "+
-				"unless WithConsumerTxOptions sets another level", c.Event.LogFields())
-		}
-	}
-}
-
-// AvoidsBatches reports whether the call's consumer must run alone, because a batch would either read outdated rows or
-// take additional locks.
-func (c *Call) AvoidsBatches() bool {
-	learned := c.consumer.isolation.Load()
-
-	return c.consumer.avoidsBatches.Load() || (learned != nil && *learned == sql.LevelSerializable)
-}
 
 // learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again,
 // because a handler may take another path.
@@ -146,28 +73,4 @@ func (m *Member) NoteUnfitIsolation(kept sql.IsolationLevel) {
 	}
 
 	m.transaction.p.Advice.WarnAt(warning, m.Call.Event.Event, nil)
-}
-
-// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
-// and otherwise sql.LevelDefault.
-func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
-	chosen = c.settings.isolation
-	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
-		chosen = *learned
-	}
-
-	if chosen != sql.LevelDefault {
-		return &sql.TxOptions{Isolation: chosen}, chosen
-	}
-
-	return p.ConfiguredOptions(c), chosen
-}
-
-// ConfiguredOptions returns the transaction options that the user has set for a call's consumer, or nil.
-func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
-	if opts, ok := p.ConsumerOptions[c.Event.Consumer]; ok {
-		return opts
-	}
-
-	return p.Options
 }

@@ -1,16 +1,12 @@
 package process
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -76,13 +72,6 @@ func (t *Transaction) ping() {
 	}
 }
 
-// wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be
-// repeated. Either the server's idle limit has ended it, or it was rolled back for others that waited, and the handler
-// has not proved to be deadlocked.
-func (t *Transaction) wasCutShort() bool {
-	return t.hitIdleLimit() || (t.Session.HasGivenWay() && !t.deadlocked)
-}
-
 // hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.
 func (t *Transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.idleLimitLifted }
 
@@ -100,16 +89,4 @@ func (t *Transaction) learnIdleLimit() {
 		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, "+
 			"and now runs the handler without the server's idle limit", c.Event.LogFields())
 	}
-}
-
-// LogFields describes the event whose handler was called last.
-func (t *Transaction) LogFields() watermill.LogFields {
-	return cmp.Or(t.running.Load(), t.first).Call.Event.LogFields()
-}
-
-// isNested reports whether the call is made inside a running handler, which holds a connection.
-func (c *Call) isNested() bool {
-	isRunning := func(p *attempt.Position) bool { return p.Call != nil && p.Call.Open() }
-
-	return attempt.From(c.Context).Origin(isRunning) != nil || bypass.Find(c.DB.Pool.DB) != nil
 }

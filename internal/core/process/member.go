@@ -1,12 +1,9 @@
 package process
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -14,8 +11,10 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -83,6 +82,30 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 	}
 
 	return err
+}
+
+// runUserCode calls the handler. If the session has met a failure that needs a new transaction, such as a deadlock,
+// that failure is the result. The handler would not have met it on a pool, so its reaction does not count: its error,
+// ErrSkip, a verdict such as inbox.Reject, or a panic. Any other panic continues.
+func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
+	defer func() {
+		session := m.transaction.Session
+		if session.Explain(nil) == nil {
+			return
+		}
+
+		if value := recover(); value != nil {
+			err = call.HandlerPanic(value)
+		}
+
+		m.Call.NoteVerdict(attempt.Verdict{}, nil) // discards the handler's verdict
+
+		err = session.Explain(err)
+	}()
+
+	outputs, err = m.Call.Run(ctx, m)
+
+	return outputs, identity.Usable(err)
 }
 
 // HasRun reports whether RunHandler was called.
@@ -212,154 +235,10 @@ func (m *Member) NoteEarlyUnlock() {
 	m.transaction.p.Advice.WarnAt(advice.EarlyUnlock, m.Call.Event.Event, nil)
 }
 
-// AfterCommit registers a function, and returns false if the handler has already returned.
-func (m *Member) AfterCommit(fn func(context.Context)) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	if !m.Open() {
-		return false
-	}
-
-	m.afterCommit = append(m.afterCommit, fn)
-
-	return true
-}
-
-func (m *Member) afterCommitFuncs() []func(context.Context) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	return m.afterCommit
-}
-
-// AfterRollback calls fn once the transaction has ended without committing the event. If it already has, fn runs at
-// once.
-func (m *Member) AfterRollback(fn func()) {
-	m.mu.Lock()
-	m.afterRollback = append(m.afterRollback, fn)
-	rolledBack := m.rolledBack
-	m.mu.Unlock()
-
-	if rolledBack {
-		m.runAfterRollback()
-	}
-}
-
-// runAfterRollback calls each function of AfterRollback once. The transaction must have ended without committing the
-// event.
-func (m *Member) runAfterRollback() {
-	m.mu.Lock()
-	due := m.afterRollback
-	m.afterRollback = nil
-	m.rolledBack = true
-	m.mu.Unlock()
-
-	for _, fn := range due {
-		fn()
-	}
-}
-
 // AddOnceName adds the name of a step of inbox.Once, and reports whether the name is new.
 func (m *Member) AddOnceName(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	return m.onceNames.Add(name)
-}
-
-// BatchFunc is a function for many messages of one transaction, see inbox.Batch.
-type BatchFunc func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error
-
-// Collector gathers the messages of a shared transaction for a [BatchFunc].
-type Collector interface {
-	// Collect reports whether it has taken msg, and will call fn before the commit.
-	Collect(m *Member, fn *BatchFunc, msg *message.Message) bool
-}
-
-// CallBatchFunc calls fn with a copy of msg, unless the collector takes the message for a later call.
-func (m *Member) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.Message) error {
-	if m.Call.InTx { // under the middleware, the handler already has a copy of the payload
-		msg = msg.CopyWithContext()
-		msg.Payload = bytes.Clone(msg.Payload)
-	}
-
-	if m.Collector != nil && m.Collector.Collect(m, fn, msg) {
-		m.steps = nil // the batch reports its call of fn as the handler step instead
-
-		return nil
-	}
-
-	return (*fn)(ctx, m.SQL(), []*message.Message{msg.CopyWithContext()})
-}
-
-// InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
-// and AfterCommit functions are dropped.
-func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
-	savepoint, err := m.Scope().BeginInTx()
-	if err != nil {
-		return fmt.Errorf("inbox: InTx: %w", err)
-	}
-
-	registered := len(m.afterCommitFuncs())
-	kept := false
-	endMessages := m.scopeMessages()
-
-	defer func() {
-		endMessages(kept)
-		if kept {
-			return
-		}
-
-		m.mu.Lock()
-		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
-		m.mu.Unlock()
-
-		undoErr := savepoint.Rollback()
-		if undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
-			err = errors.Join(err, undoErr)
-		}
-	}()
-
-	err = fn(m.SQL())
-	if err == nil {
-		err = savepoint.Commit()
-	}
-
-	m.transaction.Session.NoteError(err)
-
-	kept = err == nil
-
-	return err
-}
-
-// Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the messages, AfterCommit
-// functions and Once names added since. The savepoint lasts until the transaction ends or its level is used again.
-func (m *Member) Checkpoint(level int) (restore func() error, err error) {
-	rollBack, err := m.transaction.Session.Checkpoint(level)
-	if err != nil {
-		return nil, err
-	}
-
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	registered := len(m.afterCommit)
-	published := len(m.kept.publications)
-	onceNames := maps.Clone(m.onceNames)
-
-	return func() error {
-		if err := rollBack(); err != nil {
-			return err
-		}
-
-		m.mu.Lock()
-		defer m.mu.Unlock()
-
-		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
-		m.onceNames = onceNames
-		m.kept.truncate(published)
-
-		return nil
-	}, nil
 }

@@ -6,19 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // ErrUnpublished marks every error of [Publishers.PublishKept].
 var ErrUnpublished = errors.New("the transaction is committed, and its messages stay saved until they are published")
+
+// Destination is where a kept message goes.
+type Destination struct{ Publisher, Topic string }
 
 // Failures has the error of each destination that has failed. Later messages for such a destination must wait, to keep
 // their order.
@@ -53,17 +54,6 @@ func (ps *Publishers) PublishKept(
 	default:
 		return nil, nil
 	}
-}
-
-// IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the
-// reply again.
-func IsReply(p wire.Publication) bool {
-	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
-		// A request on its way to the poison topic also has an operation id, but is no reply.
-		isPoisonedRequest := msg.Metadata[routed.PoisonReasonKey] != "" && msg.Metadata[hasErrorKey] == ""
-
-		return identity.IsRequest(msg.Metadata) && !isPoisonedRequest
-	})
 }
 
 // publish gives copies of the messages to the broker's publisher, and returns the messages for a later attempt.

@@ -14,7 +14,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
-	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Keeper is the transaction of a handler.
@@ -119,49 +118,3 @@ func WithDecorator(ctx context.Context, decorate func(*message.Message)) context
 var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an attempt that has failed, " +
 	"so the message is not published; wait for goroutines before the handler returns, " +
 	"or start them in inbox.AfterCommit with its context")
-
-// hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
-const hasErrorKey = "_watermill_requestreply_has_error"
-
-// IsErrorReply reports whether msg tells a waiting caller that its request has failed. Such a reply cannot wait for a
-// commit, because a failed attempt never commits.
-func IsErrorReply(msg *message.Message) bool {
-	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "1"
-}
-
-// IsNewRequest reports whether msg is a request of the handler's own, and does not just answer or forward the handled
-// message. Such a request cannot wait for the commit, because the handler waits for its reply.
-func IsNewRequest(msg, handled *message.Message) bool {
-	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "" &&
-		msg.Metadata[identity.OperationKey] != handled.Metadata[identity.OperationKey]
-}
-
-// Destination is where a kept message goes.
-type Destination struct{ Publisher, Topic string }
-
-type destinationKey struct{}
-
-// List decodes an event's stored outputs for operators, in the order in which they are published. See [DestinationOf].
-func List(encoded []byte) ([]*message.Message, error) {
-	outputs, err := wire.DecodeOutputs(encoded)
-
-	var all []*message.Message
-
-	for _, p := range outputs.Kept {
-		ctx := context.WithValue(context.Background(), destinationKey{}, Destination{p.Publisher, p.Topic})
-		for _, msg := range p.Messages {
-			msg.SetContext(ctx)
-			all = append(all, msg)
-		}
-	}
-
-	return append(all, outputs.Returned...), err
-}
-
-// DestinationOf returns the destination of a message from [List]. It returns false for a message that a handler
-// returned.
-func DestinationOf(msg *message.Message) (Destination, bool) {
-	d, ok := msg.Context().Value(destinationKey{}).(Destination)
-
-	return d, ok
-}

@@ -23,6 +23,34 @@ type handover struct {
 	withError bool
 }
 
+// handOver arranges for the relay to learn whether the router publishes the returned messages.
+func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
+	topic := d.routerTopic()
+	if topic == "" && !d.hasInboxSubscriber() { // nobody needs a result, so the caller's messages stay untouched
+		return
+	}
+
+	uuids := message.Messages(returned).IDs()
+
+	if topic != "" && d.ReturnTo == Router && !routed.IsAcked(d.Message) {
+		limit := r.beginCall(p, d, returned)
+		h := newHandover(d.Message, returned, limit)
+		h.withError = withError && !d.hasInboxSubscriber() // a subscriber of the inbox keeps the error from the router
+
+		r.update(p, func() { p.handover = h })
+	}
+
+	publish.OnResult(returned, func(result publish.Result) {
+		if result.Err != nil && d.hasInboxSubscriber() {
+			d.NoteError(result.Err)
+		}
+
+		if topic != "" && result.Topic == topic && slices.Equal(message.Messages(result.Messages).IDs(), uuids) {
+			r.update(p, func() { p.noteResult(result) })
+		}
+	})
+}
+
 func newHandover(msg *message.Message, returned []*message.Message, limit time.Duration) *handover {
 	for _, output := range returned {
 		routed.Offer(output)

@@ -19,15 +19,11 @@ package relay
 import (
 	"context"
 	"errors"
-	"math"
-	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -51,63 +47,6 @@ type Relay struct {
 	failingSince time.Time
 	warned       bool
 }
-
-// Stamp gives the outputs of a new commit a random number that identifies the commit, and records the program.
-func Stamp(o *wire.Outputs) {
-	o.Stamp = 1 + rand.Int64N(math.MaxInt64)
-	o.Program = program()
-}
-
-// Row returns the row that stores outputs. The row waits, which means that Inbox.Run is to resend it, if it has
-// returned messages that have failed, or a publication that is not a reply. Outputs without a stamp never wait.
-//
-// Returned messages count as waiting for a resend only after a known failure. Until then the broker's redelivery is
-// responsible for them, and after a crash nobody could tell whether the router had published them.
-func Row(o wire.Outputs) store.Outputs {
-	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
-	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
-
-	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.HasStamp()}
-}
-
-// Delivery is an occasion to publish the outputs of a committed event.
-type Delivery struct {
-	Event   store.Event
-	Outputs wire.Outputs     // as committed, or as read from the database
-	Message *message.Message // the delivered message; nil in Inbox.Run, and for a poison copy
-
-	// ReturnTo says who gets the messages that the handler has returned.
-	ReturnTo Recipient
-	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a
-	// request.
-	Leased bool
-	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
-	HandlerContext context.Context
-	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other
-	// subscriber, and is not needed if ReturnTo is Nobody.
-	NoteError func(error)
-
-	shard *store.DB // the event's shard, if the caller knows it
-}
-
-// isResend reports whether no message of a subscriber has caused the delivery.
-func (d Delivery) isResend() bool { return d.Message == nil }
-
-// ranHandler reports whether the delivery's own call of the handler has committed the outputs.
-func (d Delivery) ranHandler() bool { return d.HandlerContext != nil }
-
-// hasInboxSubscriber reports whether a subscriber of the inbox decides about the next attempt, instead of the broker.
-func (d Delivery) hasInboxSubscriber() bool { return d.NoteError != nil }
-
-// Recipient gets a handler's returned messages from the caller of [Relay.Publish].
-type Recipient uint8
-
-// The recipients of returned messages.
-const (
-	Nobody       Recipient = iota
-	Router                 // publishes them, and then acks
-	OuterHandler           // may still fail, so an ack says nothing about them
-)
 
 // Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they
 // have a recipient and are still unpublished; it does so even with an error, unless they would overtake a message of
@@ -249,63 +188,4 @@ func (r *Relay) IsWithheld(key identity.Key) bool {
 	p.readAnswer()
 
 	return p.withheld
-}
-
-// routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they
-// are replies, which stay saved, or if no router is known to publish them.
-func (d Delivery) routerTopic() string {
-	if d.isResend() || identity.IsRequest(d.Message.Metadata) {
-		return ""
-	}
-
-	if message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
-		return ""
-	}
-
-	return message.PublishTopicFromCtx(d.Message.Context())
-}
-
-// oldTestPublisher belongs to the released versions of inboxtest. It drops the returned messages, and their RequireOnce
-// expects each duplicate to return the messages again.
-const oldTestPublisher = "inboxtest.discard"
-
-// mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.
-func (d Delivery) mayOvertake(failed publish.Failures) bool {
-	topic := d.routerTopic()
-
-	for to := range failed {
-		if to.Topic == topic {
-			return false
-		}
-	}
-
-	return topic != ""
-}
-
-// handOver arranges for the relay to learn whether the router publishes the returned messages.
-func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
-	topic := d.routerTopic()
-	if topic == "" && !d.hasInboxSubscriber() { // nobody needs a result, so the caller's messages stay untouched
-		return
-	}
-
-	uuids := message.Messages(returned).IDs()
-
-	if topic != "" && d.ReturnTo == Router && !routed.IsAcked(d.Message) {
-		limit := r.beginCall(p, d, returned)
-		h := newHandover(d.Message, returned, limit)
-		h.withError = withError && !d.hasInboxSubscriber() // a subscriber of the inbox keeps the error from the router
-
-		r.update(p, func() { p.handover = h })
-	}
-
-	publish.OnResult(returned, func(result publish.Result) {
-		if result.Err != nil && d.hasInboxSubscriber() {
-			d.NoteError(result.Err)
-		}
-
-		if topic != "" && result.Topic == topic && slices.Equal(message.Messages(result.Messages).IDs(), uuids) {
-			r.update(p, func() { p.noteResult(result) })
-		}
-	})
 }

@@ -97,20 +97,6 @@ func (r *Relay) Save() {
 	}
 }
 
-// forgetPoisonCopies deletes the records of published poison copies, which would look like handled events. After an
-// error, the records stay until the retention deletes them.
-func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) {
-	for _, c := range changes {
-		if !c.left.IsEmpty() || !identity.IsPoisonCopy(c.event.Event) {
-			continue
-		}
-
-		if _, err := queue.For(shard).Forget(ctx, c.event.Key); err != nil {
-			return
-		}
-	}
-}
-
 // unsavedChanges returns the changes that the database lacks, ordered by key, so that the transactions of two processes
 // cannot deadlock.
 func (r *Relay) unsavedChanges() (changes []change) {
@@ -258,6 +244,20 @@ func (r *Relay) noteSave(err error) {
 	case !r.warned && time.Since(r.failingSince) > r.DB.Timing.Resend && !r.DB.Outages.IsUnavailable():
 		r.warned = true
 		advice.UnrecordedOutputs.Log(r.DB.Settings.Logger, err, r.logFields())
+	}
+}
+
+// forgetPoisonCopies deletes the records of published poison copies, which would look like handled events. After an
+// error, the records stay until the retention deletes them.
+func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) {
+	for _, c := range changes {
+		if !c.left.IsEmpty() || !identity.IsPoisonCopy(c.event.Event) {
+			continue
+		}
+
+		if _, err := queue.For(shard).Forget(ctx, c.event.Key); err != nil {
+			return
+		}
 	}
 }
 

@@ -1,0 +1,45 @@
+package admit
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// IsAdmitted reports whether the handler that has got msg is already running in a transaction of this inbox. That
+// happens if both the router and the handler have the middleware.
+func (a *Admission) IsAdmitted(msg *message.Message) bool {
+	running := RunningCall(attempt.From(msg.Context()), a.DB)
+
+	return running != nil && running.Message == msg
+}
+
+// RunningCall returns the position of the innermost handler that is running in a transaction of db, and from which a
+// context comes. It returns nil if there is no such handler.
+func RunningCall(position *attempt.Position, db *store.DB) *attempt.Position {
+	return position.Origin(func(p *attempt.Position) bool {
+		return p.Call != nil && p.Call.Open() && p.Attempt.DB.Same(db)
+	})
+}
+
+// PrecedesWrappedHandler reports whether a message is on its way to a handler of inbox.AddHandler, which opens its own
+// transaction in db.
+func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
+	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
+	if p == nil {
+		return false
+	}
+
+	beforeHandler := p.Call == nil && !p.Detached // Detached marks a context of inbox.WithoutTx
+	if !beforeHandler {
+		return false
+	}
+
+	return p.Attempt.State().Wrapped && p.Attempt.Member() == nil // Member is nil until the transaction is open
+}
+
+// isNested reports whether a context comes from a handler call, in any inbox.
+func isNested(position *attempt.Position) bool {
+	return position.Origin(func(p *attempt.Position) bool { return p.Call != nil }) != nil
+}

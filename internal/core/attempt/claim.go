@@ -1,0 +1,38 @@
+package attempt
+
+import "github.com/watermill-inbox/inbox/internal/store"
+
+// Claim says how a transaction claims the event.
+type Claim struct {
+	Kind Kind
+	// UnlessHeld is the ordering key of an unstored message, or 0. The message must not overtake the stored messages of
+	// this key.
+	UnlessHeld store.OrderingKey
+
+	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil.
+	// That inbox may use the same tables.
+	ForeignLease *store.Token
+
+	// The remaining fields describe a leased message.
+	Token       store.Token
+	Ordered     bool // completing the message makes another message due, so the transaction cannot delete it
+	Unpublished bool // the event is already processed, and only its outputs remain to be published
+	WasRefused  bool // the broker has refused the outputs in the previous attempt
+	Retries     int  // the attempts that counted before this attempt
+}
+
+// Kind is the way in which a message has reached its handler.
+type Kind uint8
+
+// The kinds of claims.
+const (
+	Plain    Kind = iota // from the broker's own subscriber, which redelivers it after a failure
+	Unstored             // from the broker through an inbox subscriber, which stores it after a failure
+	Leased               // from the inbox's table
+)
+
+// IsLeased reports whether the transaction completes a stored message.
+func (c Claim) IsLeased() bool { return c.Kind == Leased }
+
+// Number returns the number of the attempt, starting at 1.
+func (c Claim) Number() int { return c.Retries + 1 }

@@ -1,0 +1,37 @@
+package attempt
+
+import "context"
+
+// KeepValues returns ctx with the values that a handler has put into handlerCtx, for the middlewares and the subscriber
+// in front of the handler. The position, the deadline and the cancellation remain those of ctx.
+func KeepValues(ctx, handlerCtx context.Context) context.Context {
+	_, derived := handlerCtx.Value(contextKey{}).(*Position)
+
+	return keptValues{Context: ctx, values: handlerCtx, derived: derived}
+}
+
+type keptValues struct {
+	context.Context
+	values context.Context
+	// derived is set if values descends from Context. Asking both would then double the cost of a lookup with each
+	// retry.
+	derived bool
+}
+
+func (k keptValues) Value(key any) any {
+	if key == (contextKey{}) {
+		return k.Context.Value(key)
+	}
+
+	value := k.values.Value(key)
+
+	// context.Cause finds the cancellable context through a private key, and must not find the handler's context. That
+	// key is recognised by the fact that WithoutCancel hides its value.
+	_, isContext := value.(context.Context)
+	isCancellation := isContext && context.WithoutCancel(k.values).Value(key) == nil
+	if isCancellation || (value == nil && !k.derived) {
+		return k.Context.Value(key)
+	}
+
+	return value
+}

@@ -1,0 +1,158 @@
+package batch
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+)
+
+// waiter is an event that waits for its turn, and then for the end of its transaction.
+type waiter struct {
+	call     *process.Call
+	slot     *slot     // set while the event is running
+	alone    bool      // the event has failed in a batch, or would fail a batch
+	repeated bool      // its handler has run before, and the scheduler has counted that call
+	turn     chan turn // has room for the only turn that the waiter gets
+}
+
+// turn ends a waiter's wait. If both fields are nil, the waiter is refused because of its predecessor.
+type turn struct {
+	member *process.Member // the event's part of the batch that has processed it
+	slot   *slot           // otherwise, the slot in which the waiter is to run alone
+}
+
+// enqueueAndWait waits until the event was processed in a batch, or until it is its turn to be processed alone. The end
+// of the context ends the waiting, unless the batch has started.
+func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
+	w := &waiter{call: c, turn: make(chan turn, 1)}
+
+	b.mu.Lock()
+
+	_, isSuspect := b.suspects[c.Event.Key]
+	w.repeated = isSuspect
+	w.alone = isSuspect || c.AvoidsBatches()
+	b.waiting = append(b.waiting, w)
+	b.mu.Unlock()
+
+	// Publishing and the function of inbox.Batch come after the handler, so the ordering key's next message could get
+	// ahead of them. Without either, the subscriber may dispatch that message now.
+	nextCouldOvertake := c.MayHaveOutputs || c.HasPublished() || b.collects.Load()
+	if !nextCouldOvertake {
+		c.Ticket.DispatchNext()
+	}
+
+	var before, ended <-chan struct{}
+	if c.Ticket.MustWait() {
+		before = c.Ticket.PredecessorDone()
+	}
+
+	if !c.InTx {
+		ended = c.Context.Done()
+	}
+
+	// After a batch, the next messages arrive all at once. Let them join before the first of them starts alone. If
+	// there are none, this takes no time.
+	runtime.Gosched()
+	b.fillSlots()
+
+	for {
+		select {
+		case t := <-w.turn:
+			return t, nil
+		case <-before:
+			before = nil
+
+			b.fillSlots()
+		case <-ended:
+			ended = nil
+			withdrawn := b.withdraw(w)
+
+			switch {
+			case !withdrawn: // the waiter has left the queue, so its turn is coming
+			case c.Ticket.MustWait(), c.Ticket.PredecessorFailed(): // its predecessors have used up its time
+				return turn{}, nil
+			default:
+				return turn{}, fmt.Errorf("inbox: waiting for a transaction for event %s: %w",
+					c.Event.Event, context.Cause(c.Context))
+			}
+		}
+	}
+}
+
+// withdraw removes a waiter, and reports whether it was still in the queue.
+func (b *Batches) withdraw(w *waiter) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	i := slices.Index(b.waiting, w)
+	if i >= 0 {
+		b.waiting = slices.Delete(b.waiting, i, i+1)
+	}
+
+	return i >= 0
+}
+
+// takeWaiters removes the next waiters from the queue: either one event that must run alone, or a batch of up to size
+// events.
+//
+// A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all
+// members wait for the database's lock. A message also waits for the previous message of its ordering key, unless both
+// are in the same batch.
+func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
+	var (
+		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken waiters that a successor may join
+		last  bool                               // nothing more is taken
+		rest  []*waiter
+		i     int
+	)
+
+	for ; i < len(b.waiting) && !last; i++ {
+		w := b.waiting[i]
+		ticket := w.call.Ticket
+		w.alone = w.alone || w.call.IsThrottled()
+
+		switch {
+		case ticket.PredecessorFailed():
+			w.turn <- turn{}
+		case b.running[w.call.Event.Key] != nil,
+			ticket.MustWait() && !batch[ticket.Predecessor()],
+			w.alone && len(waiters) > 0:
+			rest = append(rest, w)
+		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call):
+			// The event belongs to another consumer, which has other transaction options.
+			rest = append(rest, w)
+		default:
+			b.running[w.call.Event.Key] = w
+			batch[ticket.Outcome()] = !w.call.HasPublished() // see errPublishes
+			waiters = append(waiters, w)
+			last = w.alone || len(waiters) == size
+		}
+	}
+
+	// Move the skipped waiters up against the unvisited part of the queue, and cut off the freed front.
+	removed := i - len(rest)
+	copy(b.waiting[removed:], rest)
+	clear(b.waiting[:removed])
+	b.waiting = b.waiting[removed:]
+
+	return waiters
+}
+
+// forgetRunning lets other deliveries of an event start. It returns the waiter, or nil if the call was not running. The
+// caller holds the mutex.
+func (b *Batches) forgetRunning(c *process.Call) *waiter {
+	w := b.running[c.Event.Key]
+	if w == nil || w.call != c {
+		return nil
+	}
+
+	delete(b.running, c.Event.Key)
+
+	return w
+}
+
+func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }

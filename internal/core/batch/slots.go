@@ -1,0 +1,120 @@
+package batch
+
+import (
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/core/process"
+)
+
+// slot is the right to run one transaction. It is released when the transaction ends or takes too long.
+type slot struct {
+	admission admission
+	timer     *time.Timer
+	freed     bool
+}
+
+// fillSlots starts waiting events in the free slots.
+func (b *Batches) fillSlots() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.fillSlotsLocked()
+}
+
+func (b *Batches) fillSlotsLocked() {
+	for len(b.waiting) > 0 {
+		slots, size := b.plan()
+		if b.slotsInUse >= slots || b.awaitsMore(slots, size) {
+			return
+		}
+
+		waiters := b.takeWaiters(size)
+		if len(waiters) == 0 {
+			return
+		}
+
+		b.budget.acquire(b.slotsInUse)
+		b.slotsInUse++
+		s := &slot{admission: b.scheduler.begin(time.Now())}
+
+		for _, w := range waiters {
+			w.slot = s
+		}
+
+		if len(waiters) > 1 {
+			b.start(s, waiters)
+		} else {
+			s.timer = time.AfterFunc(b.p.DB.Timing.Slot, func() { b.release(s) })
+			waiters[0].turn <- turn{slot: s}
+		}
+	}
+}
+
+// plan returns the number of slots and the batch size. The caller holds the mutex.
+func (b *Batches) plan() (slots, size int) {
+	if b.p.DB.Engine.OneWriter() {
+		return b.scheduler.plan(1, b.inFlight())
+	}
+
+	connections, spare := b.budget.allowance(b.p.DB.Pool.Stats(), b.slotsInUse)
+
+	slots, size = b.scheduler.plan(connections, b.inFlight())
+	// If batches save little, leaving the pool's reserve idle would make them slower than no batching. So the handler
+	// also gets the spare connections of that reserve.
+	if slots == connections && b.scheduler.savesLittle(size) {
+		slots += spare
+	}
+
+	return slots, size
+}
+
+// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. After a
+// large batch, the next events arrive gradually, and the first few would occupy its slot with a small batch. So while
+// many slots are busy, the queue must first reach about three quarters of the usual batch size.
+func (b *Batches) awaitsMore(slots, size int) bool {
+	busy := b.slotsInUse >= max(2, slots/2)
+	if !busy || b.waiting[0].alone {
+		return false
+	}
+
+	usualSize := min(size, len(b.running)/b.slotsInUse)
+
+	return len(b.waiting) < usualSize*3/4-1
+}
+
+// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may
+// start.
+func (b *Batches) abandon(c *process.Call) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	w := b.forgetRunning(c)
+	if w != nil && !w.slot.freed {
+		w.slot.timer.Reset(0)
+	}
+
+	b.fillSlotsLocked()
+}
+
+// release releases a slot that has timed out, and starts waiting events.
+func (b *Batches) release(s *slot) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.releaseLocked(s, observation{})
+}
+
+func (b *Batches) releaseLocked(s *slot, o observation) {
+	s.timer.Stop()
+
+	if s.freed { // the slot was released earlier, for example by its timer
+		b.scheduler.learn(time.Now(), s.admission, o)
+	} else {
+		s.freed = true
+		b.slotsInUse--
+		b.budget.release(b.slotsInUse)
+		b.scheduler.end(time.Now(), s.admission, o)
+	}
+
+	b.fillSlotsLocked()
+}

@@ -1,0 +1,116 @@
+package plugin
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+type router struct {
+	*message.Router
+
+	all           *Routers
+	subscriptions map[*subscription]bool
+	begun         int // the number of subscriptions so far
+	// unassigned has the handlers that have had no message, each with the number of the first subscription that could
+	// belong to it.
+	unassigned map[string]int
+	unanswered inFlight // the messages of ended subscriptions
+	stopWork   func()
+}
+
+type subscription struct {
+	number  int
+	handler string // "" until the first message
+}
+
+// begin adds a subscription. It runs inside Router.RunHandlers, whose lock makes Router.Handlers safe.
+func (r *router) begin() *subscription {
+	r.all.mu.Lock()
+	defer r.all.mu.Unlock()
+
+	r.begun++
+	if len(r.subscriptions) == 0 {
+		r.startWork()
+	}
+
+	names := r.Handlers()
+	for s := range r.subscriptions {
+		delete(names, s.handler)
+	}
+
+	maps.DeleteFunc(r.unassigned, func(name string, _ int) bool { return names[name] == nil })
+
+	for name := range names {
+		if r.unassigned[name] == 0 {
+			r.unassigned[name] = r.begun
+		}
+	}
+
+	s := &subscription{number: r.begun}
+	r.subscriptions[s] = true
+
+	return s
+}
+
+// startWork starts the work once all handlers have subscribed, so a router that fails to start does no work. The caller
+// holds the lock.
+func (r *router) startWork() {
+	ctx, cancel := context.WithCancel(context.Background())
+
+	ended := make(chan struct{})
+
+	go func() {
+		defer close(ended)
+
+		select {
+		case <-r.Running():
+		case <-ctx.Done():
+		}
+
+		if r.IsRunning() {
+			r.all.Work(ctx)
+		}
+	}()
+
+	r.stopWork = func() {
+		cancel()
+
+		select {
+		case <-ended:
+		case <-time.After(3 * r.all.Grace):
+		}
+	}
+
+	if r.all.running == nil {
+		r.all.running = make(map[*router]bool)
+	}
+
+	r.all.running[r] = true
+}
+
+// end removes a subscription. After the last subscription, it waits for the router's messages and then for the end of
+// the work.
+func (r *router) end(s *subscription, messages inFlight) {
+	r.all.mu.Lock()
+
+	delete(r.subscriptions, s)
+	r.unanswered = r.unanswered.add(messages...)
+
+	if len(r.subscriptions) > 0 {
+		r.all.mu.Unlock()
+
+		return
+	}
+
+	unanswered := r.unanswered
+	stopWork := r.stopWork
+	r.unanswered = nil
+	delete(r.all.running, r)
+	r.all.mu.Unlock()
+
+	unanswered.await(r.all.Grace)
+	stopWork()
+}

@@ -1,0 +1,103 @@
+package process
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+)
+
+// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
+// snapshot of the first. It asks for the server's level once per consumer.
+func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
+	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
+	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
+	if len(t.Members) == 1 || !ok || hasLevel {
+		return nil
+	}
+
+	known := &t.first.Call.consumer.serverIsolation
+	if known.Load() == nil {
+		tx, err := t.p.DB.Begin(ctx, nil)
+		if err != nil {
+			return err
+		}
+
+		level, err := keeper.DefaultIsolation(ctx, tx)
+		tx.End(err)
+		if err != nil {
+			return err
+		}
+
+		known.Store(&level)
+	}
+
+	if *known.Load() != sql.LevelRepeatableRead {
+		return nil
+	}
+
+	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
+	needsGapLocks := func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }
+
+	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
+	t.isolation = sql.LevelSerializable
+	if slices.ContainsFunc(t.Members, reads) && !slices.ContainsFunc(t.Members, needsGapLocks) {
+		t.isolation = sql.LevelReadCommitted
+	}
+
+	t.options = &sql.TxOptions{Isolation: t.isolation}
+
+	return nil
+}
+
+// learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
+// to reads, so a handler that needs gap locks keeps its batches unless it also reads. Outside a batch, the server's
+// default level may be enough for such a handler.
+func (t *Transaction) learnForBatches() {
+	m := t.running.Load()
+	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
+		return
+	}
+
+	c := m.Call
+	logger := t.p.DB.Settings.Logger
+
+	needsGapLocks, hasRead := t.Session.LocksAndReads()
+	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
+		c.consumer.needsGapLocks.Store(true)
+	}
+
+	if hasRead && !c.consumer.reads.Load() {
+		c.consumer.reads.Store(true)
+	}
+
+	switch {
+	case !t.Store.Batch: // the findings below concern only batches
+	// Either the configured level has proved unfit for the batch, or the batch would need SERIALIZABLE for a handler
+	// that reads.
+	case !t.hasChosenIsolation() && t.Session.NeededIsolation() != sql.LevelDefault,
+		t.hasChosenIsolation() && hasRead && c.consumer.needsGapLocks.Load():
+		wasKnown := c.consumer.avoidsBatches.Swap(true)
+		if !wasKnown {
+			logger.Info("Inbox now runs a handler without batches, "+
+				"in which its reads would be outdated or take locks; "+
+				"WithConsumerTxOptions with READ COMMITTED or SERIALIZABLE keeps the batches", c.Event.LogFields())
+		}
+	case t.isolation == sql.LevelSerializable && t.Session.IsExposed():
+		wasKnown := c.consumer.hasUnseenBatches.Swap(true)
+		if !wasKnown {
+			logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
+				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes, "+
+				"unless WithConsumerTxOptions sets another level", c.Event.LogFields())
+		}
+	}
+}
+
+// AvoidsBatches reports whether the call's consumer must run alone, because a batch would either read outdated rows or
+// take additional locks.
+func (c *Call) AvoidsBatches() bool {
+	learned := c.consumer.isolation.Load()
+
+	return c.consumer.avoidsBatches.Load() || (learned != nil && *learned == sql.LevelSerializable)
+}

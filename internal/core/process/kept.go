@@ -1,0 +1,111 @@
+package process
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+)
+
+// keptMessages are the messages that a handler has given to inbox.Publisher. Member.mu guards them.
+type keptMessages struct {
+	publications []wire.Publication
+	goroutines   []string // the goroutine that made each publication while an InTx was running
+	runningInTx  int
+	abandoned    bool  // see [Member.Abandon]
+	failure      error // why the transaction must not be committed
+}
+
+// Keep implements [publish.Keeper]. If the handler has returned, Keep waits for the end of the transaction. After
+// [Member.Abandon], it returns false without waiting.
+func (m *Member) Keep(p wire.Publication) (kept bool, err error) {
+	m.mu.Lock()
+	open := m.open.Load()
+	abandoned := m.kept.abandoned
+
+	if open {
+		m.kept.add(p)
+		m.Call.consumer.publishes.Store(true)
+	}
+
+	m.mu.Unlock()
+
+	if open || abandoned {
+		return open, nil
+	}
+
+	m.transaction.ended.Wait()
+	if !m.transaction.committed {
+		return false, publish.ErrAttemptFailed
+	}
+
+	return false, nil
+}
+
+func (k *keptMessages) add(p wire.Publication) {
+	var goroutine string
+	if k.runningInTx > 0 {
+		goroutine = call.Goroutine()
+	}
+
+	k.publications = append(k.publications, p)
+	k.goroutines = append(k.goroutines, goroutine)
+}
+
+// truncate drops all publications but the first n.
+func (k *keptMessages) truncate(n int) {
+	n = min(n, len(k.publications))
+	k.publications = k.publications[:n]
+	k.goroutines = k.goroutines[:n]
+}
+
+// Kept returns the publications that the handler has made so far.
+func (m *Member) Kept() []wire.Publication {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.kept.publications
+}
+
+// Abandon revokes a transaction that is going to be rolled back although its function is still running. From now on,
+// the function's messages are published at once.
+func (m *Member) Abandon() {
+	m.mu.Lock()
+	m.kept.abandoned = true
+	m.mu.Unlock()
+
+	m.Revoke()
+}
+
+var errForeignMessage = errors.New("a failed InTx cannot tell whether to drop a message that another goroutine " +
+	"published meanwhile; publish on the goroutine of the InTx, or after it has returned")
+
+// scopeMessages is called when an InTx begins. The returned function is called at its end, and drops the messages that
+// the InTx has published unless it has succeeded.
+func (m *Member) scopeMessages() (end func(succeeded bool)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	k := &m.kept
+	before := len(k.publications)
+	k.runningInTx++
+
+	return func(succeeded bool) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+
+		k.runningInTx--
+		if succeeded || len(k.publications) <= before {
+			return
+		}
+
+		own := call.Goroutine()
+		if slices.ContainsFunc(k.goroutines[before:], func(publisher string) bool { return publisher != own }) {
+			k.failure = errForeignMessage
+		}
+
+		k.truncate(before)
+	}
+}

@@ -1,0 +1,79 @@
+package process
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
+)
+
+// InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
+// and AfterCommit functions are dropped.
+func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
+	savepoint, err := m.Scope().BeginInTx()
+	if err != nil {
+		return fmt.Errorf("inbox: InTx: %w", err)
+	}
+
+	registered := len(m.afterCommitFuncs())
+	kept := false
+	endMessages := m.scopeMessages()
+
+	defer func() {
+		endMessages(kept)
+		if kept {
+			return
+		}
+
+		m.mu.Lock()
+		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
+		m.mu.Unlock()
+
+		undoErr := savepoint.Rollback()
+		if undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
+			err = errors.Join(err, undoErr)
+		}
+	}()
+
+	err = fn(m.SQL())
+	if err == nil {
+		err = savepoint.Commit()
+	}
+
+	m.transaction.Session.NoteError(err)
+
+	kept = err == nil
+
+	return err
+}
+
+// Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the messages, AfterCommit
+// functions and Once names added since. The savepoint lasts until the transaction ends or its level is used again.
+func (m *Member) Checkpoint(level int) (restore func() error, err error) {
+	rollBack, err := m.transaction.Session.Checkpoint(level)
+	if err != nil {
+		return nil, err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	registered := len(m.afterCommit)
+	published := len(m.kept.publications)
+	onceNames := maps.Clone(m.onceNames)
+
+	return func() error {
+		if err := rollBack(); err != nil {
+			return err
+		}
+
+		m.mu.Lock()
+		defer m.mu.Unlock()
+
+		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
+		m.onceNames = onceNames
+		m.kept.truncate(published)
+
+		return nil
+	}, nil
+}

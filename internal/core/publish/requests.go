@@ -1,0 +1,38 @@
+package publish
+
+import (
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
+const hasErrorKey = "_watermill_requestreply_has_error"
+
+// IsErrorReply reports whether msg tells a waiting caller that its request has failed. Such a reply cannot wait for a
+// commit, because a failed attempt never commits.
+func IsErrorReply(msg *message.Message) bool {
+	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "1"
+}
+
+// IsNewRequest reports whether msg is a request of the handler's own, and does not just answer or forward the handled
+// message. Such a request cannot wait for the commit, because the handler waits for its reply.
+func IsNewRequest(msg, handled *message.Message) bool {
+	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "" &&
+		msg.Metadata[identity.OperationKey] != handled.Metadata[identity.OperationKey]
+}
+
+// IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the
+// reply again.
+func IsReply(p wire.Publication) bool {
+	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
+		// A request on its way to the poison topic also has an operation id, but is no reply.
+		isPoisonedRequest := msg.Metadata[routed.PoisonReasonKey] != "" && msg.Metadata[hasErrorKey] == ""
+
+		return identity.IsRequest(msg.Metadata) && !isPoisonedRequest
+	})
+}

@@ -1,0 +1,82 @@
+package route
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Messages routes the messages of Inbox.Publisher.
+type Messages struct {
+	DB     *store.DB
+	Advice *advice.Log
+	// IsCopy reports whether the handler with the context ctx would identify msg as the event ev.
+	IsCopy func(ctx context.Context, msg *message.Message, ev identity.Event) bool
+}
+
+// Route implements [publish.Host].Route.
+func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
+	innermost := attempt.From(msg.Context())
+
+	// own is the nearest position that belongs to this inbox, or at which the context has left its transaction. The
+	// search also sets member, which must be read only once, because the transaction may end meanwhile.
+	var member *process.Member
+
+	own := innermost.Enclosing(func(p *attempt.Position) bool {
+		member = process.MemberAt(p)
+
+		return p.Detached || (member != nil && member.DB() == m.DB) || (member == nil && p.Attempt.DB == m.DB)
+	})
+
+	switch {
+	case innermost.Detached, own != nil && own.Detached: // the context has left the transaction on purpose
+	case own != nil && member != nil:
+		return m.routeInTx(msg, own, member)
+	case own != nil:
+		m.warnOfPublishingWithoutTx(msg, own.Attempt)
+	case innermost.Attempt == nil:
+		bypass.Find(m.DB.Pool.DB).WarnOfCallSite(advice.PublishWithoutContext)
+	case innermost.Member() != nil && !chained:
+		m.Advice.Warn(advice.PublishInOtherInbox, innermost.Attempt.Event.Consumer)
+	}
+
+	return nil
+}
+
+func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *process.Member) publish.Keeper {
+	switch {
+	// The next attempt skips a finished step of inbox.Once, and so would not publish its messages again.
+	case p.InOnce, publish.IsErrorReply(msg): // these messages must go out even if the attempt fails
+		return nil
+	case member.Open() && publish.IsNewRequest(msg, member.Call.Message):
+		m.Advice.Warn(advice.EarlyRequest, member.Call.Event.Consumer)
+
+		return nil
+	default:
+		if nesting := p.Attempt.Nesting(); nesting != nil {
+			nesting.NoteOuterWrite()
+		}
+
+		return member
+	}
+}
+
+// warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no
+// transaction. It does not warn if the message may come from a middleware in front of the handler, such as PoisonQueue,
+// which is right to publish without a transaction.
+func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
+	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[routed.PoisonReasonKey] != "" {
+		return
+	}
+
+	m.Advice.Warn(advice.PublishWithoutTx, a.Event.Consumer)
+}
