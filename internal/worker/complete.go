@@ -4,17 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
-	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
@@ -96,70 +92,19 @@ func (s *subscription) complete(c completion) {
 	s.completions <- c
 }
 
+// completeUnhandled completes a message that no handler gets.
+func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
+	d.cancel(errCompleted)
+
+	// The stage Processed does not mean here that the event is processed. No handler has run, and this stage keeps
+	// complete and followUp from calling the hooks Processed and Failed.
+	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err})
+}
+
 // mustKeepOutputs reports whether an event's outputs stay in the table when its message is completed. A redelivered
 // request needs its reply again, and withheld outputs are returned messages that the router has not taken.
 func (s *subscription) mustKeepOutputs(d *delivery) bool {
 	return identity.IsRequest(d.Message.Metadata) || s.host.Processor.Relay.IsWithheld(d.Event.Key)
-}
-
-// backoff returns the pause before the next attempt, within the range of WithBackoff. The pause grows with the number
-// of attempts. Postponed attempts are not counted, so their pause grows with the time since the postponing began.
-func (s *subscription) backoff(c completion) time.Duration {
-	if c.Outcome == queue.Postponed {
-		refusedFor := s.postponing.noteRefusal(s.settings.MaxBackoff)
-
-		return jitter(min(max(s.settings.InitialBackoff, refusedFor/4), s.settings.MaxBackoff))
-	}
-
-	return jitter(s.settings.backoffAfter(c.delivery.claim().Retries))
-}
-
-// backoffAfter returns the pause after a failure that follows a number of earlier failures.
-func (s Settings) backoffAfter(earlier int) time.Duration {
-	d := s.InitialBackoff
-	for range earlier {
-		d = min(2*d, s.MaxBackoff)
-	}
-
-	return d
-}
-
-// jitter makes half of a pause random. See "equal jitter" in
-// https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/.
-func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
-
-// postponing measures how long attempts have been refused for reasons that are not the fault of their messages, such as
-// an open circuit breaker.
-type postponing struct {
-	mu    sync.Mutex
-	since time.Time // start of the current series of refusals; zero after a success
-	last  time.Time
-}
-
-// noteRefusal records a refusal, and returns the time since the first refusal. longest is the longest pause between two
-// attempts.
-func (r *postponing) noteRefusal(longest time.Duration) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	now := time.Now()
-
-	// A long gap also starts a new series, because the attempts may have succeeded in another process meanwhile.
-	if r.since.IsZero() || now.Sub(r.last) > 2*longest {
-		r.since = now
-	}
-
-	r.last = now
-
-	return now.Sub(r.since)
-}
-
-// noteSuccess ends a series of refusals.
-func (r *postponing) noteSuccess() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.since = time.Time{}
 }
 
 // completeAll writes completions in batches until the channel is closed. A message can occur twice, if its lease was
@@ -197,19 +142,6 @@ func (s *subscription) completeAll() {
 
 		submit(batch)
 	}
-}
-
-// freeSlots releases the slots that the deliveries still have.
-func (s *subscription) freeSlots(batch []completion) {
-	slots := 0
-
-	for _, c := range batch {
-		if c.delivery.hasSlot() && !c.delivery.freed.Swap(true) {
-			slots++
-		}
-	}
-
-	s.releaseSlots(slots)
 }
 
 // completeBatch writes completions, and retries until it succeeds. If the subscription's shutdown times out first, the
@@ -280,6 +212,19 @@ func (s *subscription) completeBatch(batch []completion) {
 	}
 }
 
+// freeSlots releases the slots that the deliveries still have.
+func (s *subscription) freeSlots(batch []completion) {
+	slots := 0
+
+	for _, c := range batch {
+		if c.delivery.hasSlot() && !c.delivery.freed.Swap(true) {
+			slots++
+		}
+	}
+
+	s.releaseSlots(slots)
+}
+
 // followUp reports a written completion to the log and the hooks, and schedules the next fetch. owned is false if the
 // subscription no longer had the lease.
 func (s *subscription) followUp(b *backlog, c completion, owned bool) {
@@ -328,106 +273,4 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
 	case queue.Returned: // the attempt does not count, so there is nothing to report
 	}
-}
-
-// historyWrite returns the records that a completion adds to its message's history.
-func (c completion) historyWrite() queue.HistoryWrite {
-	row := c.delivery.row
-	number := c.delivery.claim().Number()
-	if c.Outcome == queue.Done || row.unreadable {
-		return queue.HistoryWrite{}
-	}
-
-	var records []wire.Record
-
-	// Expired leases are counted only in the message's last error (see crashRecord). If this completion replaces that
-	// error, add the expired leases to the history.
-	if n := row.crashes.expiries; n > 0 && c.Err != "" {
-		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
-		r := queue.FailureRecord(wire.LeaseExpired, cause)
-		r.At = r.At.Add(-c.took)
-		r.Attempt = number - 1
-		records = append(records, r)
-	}
-
-	onlyMarksSuspect := errors.Is(c.err, errSuspect) // no attempt has failed, see setAside
-	if kind, ok := historyKinds[c.Outcome]; ok && !onlyMarksSuspect {
-		r := queue.FailureRecord(kind, c.err)
-
-		reachedHandler := c.took > 0
-		if reachedHandler {
-			r.Attempt = number
-			r.Duration = c.took
-		}
-
-		records = append(records, r)
-	}
-
-	return queue.NewHistoryWrite(c.Key, row.content, records...)
-}
-
-var historyKinds = map[queue.Outcome]wire.Kind{
-	queue.Retry:         wire.Failed,
-	queue.Postponed:     wire.Postponed,
-	queue.Dead:          wire.Dead,
-	queue.Rejected:      wire.Dead,
-	queue.Exhausted:     wire.Dead,
-	queue.Undeliverable: wire.Dead,
-}
-
-// pendingRefusal returns why a message was refused on arrival, if the message has yet to become a dead letter for that
-// reason. Otherwise it returns nil. See [queue.Arrival].DiesInTurn.
-func pendingRefusal(history []wire.Record) error {
-	if len(history) != 1 || history[0].Kind != wire.Refused {
-		return nil
-	}
-
-	return errors.New(history[0].Error)
-}
-
-// republish publishes the stored outputs of a processed event, without calling its handler. It publishes the "kept"
-// outputs itself, which are those that the handler gave to a publisher of the inbox. Only the router can publish the
-// messages that the handler returned, so the delivery is dispatched afterwards if it has such messages.
-func (s *subscription) republish(d *delivery) {
-	var (
-		outputs wire.Outputs
-		done    = make(chan error, 1)
-	)
-
-	s.leases.track(d)
-
-	go func() { // the subscription must be able to end while a publisher hangs
-		var err error
-		outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event)
-		if err == nil && len(outputs.Kept) > 0 {
-			kept := relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true}
-			_, err = s.host.Processor.Relay.Publish(d.ctx, kept)
-		}
-
-		done <- err
-	}()
-
-	select {
-	case <-s.life.working.Done():
-		s.leases.forget(d)
-	case err := <-done:
-		switch {
-		case err != nil:
-			s.completePublishing(d, judgePublishing(d.claim(), d.MaxAttempts, err), err)
-		case len(outputs.Returned) == 0:
-			s.completePublishing(d, queue.Done, nil)
-		default:
-			s.offerOrReturn(d)
-		}
-	}
-}
-
-func (s *subscription) completePublishing(d *delivery, outcome queue.Outcome, err error) {
-	d.cancel(errCompleted)
-	s.complete(completion{
-		Completion: queue.Completion{Outcome: outcome},
-		delivery:   d,
-		stage:      attempt.Publishing,
-		err:        err,
-	})
 }

@@ -19,26 +19,6 @@ type answer struct {
 	Excused     bool  // the infrastructure has caused the error
 }
 
-// judgePublishing returns the outcome of a processed event whose outputs could not be published. The event becomes a
-// dead letter only if the broker refuses the outputs and no attempt is left.
-//
-// An outage of the broker uses up attempts too, but never makes a dead letter. So a refusal that follows another kind
-// of failure gets one more attempt: Kafka refuses all records of a batch together, and another record may be at fault.
-func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
-	refused := errors.Is(err, publish.ErrRefused)
-	outOfAttempts := claim.Number() >= maxAttempts
-	followsOtherFailure := claim.Retries != 0 && !claim.WasRefused
-
-	if refused && outOfAttempts && !followsOtherFailure {
-		return queue.Undeliverable
-	}
-
-	return queue.Retry
-}
-
-var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
-	"to see the error here, give the handler a publisher from Inbox.Publisher")
-
 // action is the next step for a message after its attempt.
 type action uint8
 
@@ -51,6 +31,9 @@ const (
 	storeBehindKey               // store the broker's message behind the messages of its ordering key, and ack
 	awaitBreaker                 // leave the message in the broker, and dispatch it again after a pause
 )
+
+var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
+	"to see the error here, give the handler a publisher from Inbox.Publisher")
 
 // decide returns the completion of an attempt that has ended in state s.
 func decide(s attempt.State, a answer, maxAttempts int) completion {
@@ -123,4 +106,21 @@ func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 		// deadline again.
 		return storeFailed
 	}
+}
+
+// judgePublishing returns the outcome of a processed event whose outputs could not be published. The event becomes a
+// dead letter only if the broker refuses the outputs and no attempt is left.
+//
+// An outage of the broker uses up attempts too, but never makes a dead letter. So a refusal that follows another kind
+// of failure gets one more attempt: Kafka refuses all records of a batch together, and another record may be at fault.
+func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
+	refused := errors.Is(err, publish.ErrRefused)
+	outOfAttempts := claim.Number() >= maxAttempts
+	followsOtherFailure := claim.Retries != 0 && !claim.WasRefused
+
+	if refused && outOfAttempts && !followsOtherFailure {
+		return queue.Undeliverable
+	}
+
+	return queue.Retry
 }

@@ -2,19 +2,14 @@ package worker
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
@@ -26,46 +21,6 @@ import (
 //     because it makes the message wait for its predecessor inside the inbox.
 //  2. In its turn, a message is stored if its key is held, which means that earlier messages of the key are in the
 //     table (see [store.HeldKeys]). The queue then keeps its order. Otherwise the message is handled.
-
-// turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
-type turns struct {
-	last    map[store.OrderingKey]turn
-	sweepAt int // the size of last at which join removes the answered messages
-}
-
-// turn tells when a broker's message has been answered. The zero value stands for a key without an earlier message.
-type turn struct {
-	answer routed.Answer
-	ticket *ordering.Ticket
-}
-
-// precedes reports whether a ticket already makes its message follow this turn.
-func (t turn) precedes(next *ordering.Ticket) bool {
-	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
-}
-
-// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that
-// message has been answered.
-func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous turn) {
-	const smallestSweep = 256
-
-	if ts.last == nil {
-		ts.last = make(map[store.OrderingKey]turn)
-	}
-
-	if len(ts.last) >= ts.sweepAt {
-		maps.DeleteFunc(ts.last, func(_ store.OrderingKey, t turn) bool { return t.answer.IsGiven() })
-		ts.sweepAt = max(2*len(ts.last), smallestSweep)
-	}
-
-	if last := ts.last[key]; !last.answer.IsGiven() {
-		previous = last
-	}
-
-	ts.last[key] = turn{answer: routed.AnswerOf(msg), ticket: ticketOf(msg)}
-
-	return previous
-}
 
 // takeInTurn dispatches or stores an arriving message after the earlier messages of its ordering key
 // (WithStoreOnFailure). It returns false if the caller has to store the message now.
@@ -216,54 +171,6 @@ func (s *subscription) noteMiddleware(state attempt.State) {
 	}
 }
 
-// sequenceKey is the ordering key of [Settings].Sequence. Stored messages have its hash, so it must not change.
-const sequenceKey = "\x00sequence"
-
-var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering " +
-	"key must be the shard key, or begin with the shard key and a slash")
-
-// orderingKeyOf returns the ordering key of a message that has just arrived. The key comes from WithOrderingKey or,
-// with WithStoreOnFailure, from the broker's subscriber.
-func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardKey) (store.OrderingKey, error) {
-	var (
-		ticket = ticketOf(msg)
-		key    string
-	)
-
-	switch {
-	case s.settings.OrderingKey != nil:
-		key = s.settings.OrderingKey(msg)
-		if !staysOnShard(key, shardKey) {
-			return 0, errOrderAcrossShards
-		}
-	case !s.settings.StoreOnFailure || s.settings.Unordered:
-		return 0, nil
-	case ticket.Key() != "":
-		key = ticket.Key()
-	case s.settings.Sequence:
-		key = sequenceKey
-	}
-
-	// The ticket orders by another key, so the next message must wait for this message's ack. If it were dispatched
-	// early, a failure of its predecessor would return it to the broker, out of its own key's order.
-	if key != "" && key != ticket.Key() {
-		ordering.FromContext(msg.Context()).KeepNext()
-	}
-
-	// A key that spans shards cannot keep its order. This key does not come from WithOrderingKey, so instead of
-	// failing, narrow it down to the messages of one shard key.
-	if !staysOnShard(key, shardKey) {
-		key = fmt.Sprint(shardKey, "/", key)
-	}
-
-	return store.OrderingKeyOf(s.queue, key), nil
-}
-
-// staysOnShard reports whether all messages with this ordering key must have this shard key.
-func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
-	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
-}
-
 // ticketOf returns the ticket of a broker's message, or [ordering.Unordered]. It checks whose ticket it has found,
 // because an in-memory Pub/Sub may pass on the context of another message, with that message's ticket.
 func ticketOf(arrived *message.Message) *ordering.Ticket {
@@ -274,24 +181,42 @@ func ticketOf(arrived *message.Message) *ordering.Ticket {
 	return ordering.Unordered
 }
 
-// nameOrderingKey returns the printable ordering key of a message that is about to block that key. It computes the key
-// again, because the table has only the key's hash. It returns "" if the user's function no longer finds that key, for
-// example because it needs the broker's context.
-func (d *delivery) nameOrderingKey() (name string) {
-	s := d.sub
-	if d.original == nil {
-		return ""
+// turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
+type turns struct {
+	last    map[store.OrderingKey]turn
+	sweepAt int // the size of last at which join removes the answered messages
+}
+
+// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that
+// message has been answered.
+func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous turn) {
+	const smallestSweep = 256
+
+	if ts.last == nil {
+		ts.last = make(map[store.OrderingKey]turn)
 	}
 
-	d.original.SetContext(s.routedContext(s.life.messages))
+	if len(ts.last) >= ts.sweepAt {
+		maps.DeleteFunc(ts.last, func(_ store.OrderingKey, t turn) bool { return t.answer.IsGiven() })
+		ts.sweepAt = max(2*len(ts.last), smallestSweep)
+	}
 
-	_ = call.Recover(func() error { // a panic only costs the name
-		if key := s.settings.OrderingKey(d.original); store.OrderingKeyOf(s.queue, key) == d.row.orderingKey {
-			name = identity.Printable(key)
-		}
+	if last := ts.last[key]; !last.answer.IsGiven() {
+		previous = last
+	}
 
-		return nil
-	})
+	ts.last[key] = turn{answer: routed.AnswerOf(msg), ticket: ticketOf(msg)}
 
-	return name
+	return previous
+}
+
+// turn tells when a broker's message has been answered. The zero value stands for a key without an earlier message.
+type turn struct {
+	answer routed.Answer
+	ticket *ordering.Ticket
+}
+
+// precedes reports whether a ticket already makes its message follow this turn.
+func (t turn) precedes(next *ordering.Ticket) bool {
+	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
 }

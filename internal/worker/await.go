@@ -1,0 +1,189 @@
+package worker
+
+import (
+	"cmp"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// await waits for the message's ack or nack, and decides its outcome. It returns false if the subscription's shutdown
+// times out first.
+func (s *subscription) await(d *delivery, start time.Time) (c completion, ok bool) {
+	direct := d.isDirect()
+	stored := !direct
+
+	running := s.host.Activity.Of(s.consumer).Begin(d.Event.ID, stored, &d.Queued)
+	defer running.End()
+
+	if s.isOrderUndeclared() && d.row.orderingKey == 0 {
+		s.overlap.Begin(s.host.Advice, d.Event.Event, direct)
+		defer s.overlap.End(direct)
+	}
+
+	dispatched := time.Now()
+	defer func() {
+		c.took = max(time.Since(dispatched), 1) // 0 would mean that no handler got the message
+		if ok {
+			s.warnOfOvertaking(c)
+		}
+	}()
+
+	acked, ok := s.awaitAnswer(d)
+	d.stopWatchingForStray()
+	if !ok {
+		return c, false
+	}
+
+	if err := d.Watchdog.Err(); err != nil {
+		d.NoteError(err)
+		s.reportHandler(d, start, false)
+
+		return s.abandon(d, err)
+	}
+
+	if acked && d.refuseStrayAck() {
+		acked = false
+	}
+
+	s.slots.readerIsBack()
+	s.reportHandler(d, start, acked)
+
+	// Wait until the handler's transaction has ended. It has locked the message, so a completion would wait for it in
+	// the database, and would hold up all other completions.
+	if !d.AwaitEnd(s.life.working) {
+		return c, false
+	}
+
+	return s.conclude(d, acked), true
+}
+
+// awaitAnswer waits for an ack, a nack or the handler's timeout. ok is false if the subscription's shutdown times out
+// first.
+func (s *subscription) awaitAnswer(d *delivery) (acked, ok bool) {
+	var expired <-chan struct{}
+
+	if d.Watchdog != nil {
+		expired = d.Watchdog.Context().Done()
+
+		d.Watchdog.Resume()
+		defer d.Watchdog.Pause()
+	}
+
+	start := time.Now()
+	slow := s.settings.slowAfter()
+
+	for {
+		select {
+		case <-d.Message.Acked():
+			return true, true
+		case <-d.Message.Nacked():
+			return false, true
+		case <-expired:
+			return false, true
+		case <-s.life.working.Done():
+			return false, false
+		case <-*s.beat.next.Load():
+		}
+
+		if took := time.Since(start); took >= slow && d.Watchdog == nil {
+			slow = 4 * took // log the same handler less and less often
+
+			s.logSlowHandler(d, took)
+		}
+	}
+}
+
+// conclude decides the outcome of a message, and warns of a nack that came after the commit.
+func (s *subscription) conclude(d *delivery, acked bool) completion {
+	c := d.settle(acked)
+	s.noteMiddleware(d.State())
+	d.cancel(errCompleted)
+
+	if c.isSuccess() && !ordering.FromContext(d.ctx).WasRefused() {
+		s.postponing.noteSuccess()
+	}
+
+	if !acked && c.Outcome == queue.Done && c.stage != attempt.Skipped {
+		s.host.Advice.WarnAlways(advice.LateNack, cmp.Or(c.err, errNacked), d.Event.LogFields())
+	}
+
+	return c
+}
+
+// abandon ends an attempt whose time is used up, without waiting for the handler. It returns false if the subscription
+// gives up before the handler's transaction is rolled back.
+func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool) {
+	d.cancel(cause)
+	ordering.FromContext(d.ctx).RecordOutcome(cause) // the handler may never return to do so
+	advice.HandlerTimedOut.Log(s.host.Logger, cause, d.Event.LogFields())
+
+	if s.slots.abandoned.Add(1) == s.settings.maxAbandoned() {
+		advice.TooManyAbandoned.Log(s.host.Logger,
+			fmt.Errorf("%d handlers have not returned after WithHandlerTimeout", s.settings.maxAbandoned()), s.fields())
+	}
+
+	rolledBack := make(chan struct{})
+
+	go func() {
+		// Roll the handler's transaction back first. It has locked the message, so a completion would wait for it in
+		// the database, and would hold up all other completions.
+		if member := d.Member(); member != nil {
+			member.Abort()
+		}
+
+		close(rolledBack)
+
+		select {
+		case <-d.Message.Acked():
+		case <-d.Message.Nacked():
+		case <-s.life.working.Done():
+		}
+
+		s.slots.abandoned.Add(-1)
+		s.backlogs.wakeAll()
+	}()
+
+	select {
+	case <-rolledBack:
+		return d.settle(false), true
+	case <-s.life.working.Done():
+		return c, false
+	}
+}
+
+// maxAbandoned returns how many abandoned handlers pause a subscription. A handler is abandoned if it still runs after
+// its timeout. Go cannot end its goroutine, so it keeps its memory. The limit leaves room for a few messages that hang
+// in each of their attempts.
+func (s Settings) maxAbandoned() int64 { return max(100, 4*int64(s.Concurrency)) }
+
+// beat periodically wakes all goroutines that wait for handlers, by closing a channel. This saves a timer per message.
+type beat struct {
+	next atomic.Pointer[chan struct{}]
+}
+
+func (b *beat) tick() {
+	next := make(chan struct{})
+	if last := b.next.Swap(&next); last != nil {
+		close(*last)
+	}
+}
+
+// slowAfter returns how long a handler may run before it is logged as slow: 5 minutes with the default lease.
+func (s Settings) slowAfter() time.Duration { return min(max(10*s.Lease, 10*time.Second), time.Hour) }
+
+// logSlowHandler logs at most one handler per slowAfter, because during an outage all handlers are slow.
+func (s *subscription) logSlowHandler(d *delivery, took time.Duration) {
+	now := time.Now()
+	last := s.slowLogged.Load()
+	isDue := last == nil || now.Sub(*last) >= s.settings.slowAfter()
+	if isDue && s.slowLogged.CompareAndSwap(last, &now) {
+		s.host.Advice.WarnAlways(advice.NoHandlerTimeout,
+			fmt.Errorf("no ack or nack after %s", took.Round(time.Second)), d.Event.LogFields())
+	}
+}

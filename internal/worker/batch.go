@@ -1,0 +1,74 @@
+package worker
+
+import (
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Limits of one transaction that stores messages. Further messages wait for the next transaction.
+const (
+	maxBatch      = 512
+	maxBatchBytes = 8 << 20
+)
+
+// nextBatch waits for a message, and adds the messages that have already arrived. It waits a moment for more if the
+// pace predicts a larger batch.
+func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
+	arrivals := s.receiver.arrivals
+
+	select {
+	case msg, ok := <-arrivals:
+		if !ok {
+			return nil
+		}
+
+		batch = append(batch, msg)
+	case <-s.life.working.Done():
+		return nil
+	}
+
+	bytes := sizeOf(batch[0])
+	over := time.After(p.wait)
+
+	for len(batch) < maxBatch && bytes < maxBatchBytes && (len(arrivals) > 0 || len(batch) < p.size) {
+		select {
+		case msg, ok := <-arrivals:
+			if !ok {
+				return batch
+			}
+
+			batch = append(batch, msg)
+			bytes += sizeOf(msg)
+		case <-over:
+			p.size = 0 // take only the messages that have arrived
+		}
+	}
+
+	return batch
+}
+
+// pace predicts the size of the next batch. After the acks of a batch, brokers send about as many messages again, but
+// that takes a moment. Without waiting for them, small and large batches would alternate.
+type pace struct {
+	size int
+	wait time.Duration // how long to wait for more messages: a small share of the time that storing took
+}
+
+// after returns the pace that follows a batch. The predicted size rises at once, but falls by only about an eighth per
+// batch.
+func (p pace) after(size int, took time.Duration) pace {
+	const share, longest = 8, time.Millisecond
+
+	return pace{size: max(size, p.size*7/8), wait: min(took/share, longest)}
+}
+
+// sizeOf returns the size of the payload and the metadata.
+func sizeOf(msg *message.Message) int {
+	size := len(msg.Payload)
+	for key, value := range msg.Metadata {
+		size += len(key) + len(value)
+	}
+
+	return size
+}

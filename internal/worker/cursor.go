@@ -1,0 +1,93 @@
+package worker
+
+import (
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// cursor decides where a fetch of due messages starts.
+//
+// PostgreSQL keeps the index entries of leased and completed messages until they are vacuumed, which has to wait for
+// all transactions that might still see them. A fetch from the beginning of a queue reads them all. So most fetches
+// start where the last one ended, and miss messages that became due before that position. These are found by two kinds
+// of rarer fetches:
+//
+//   - One fetch per soonCommit starts further back. It finds messages that became due in a transaction slower than
+//     soonCommit.
+//   - One fetch per poll interval starts at the beginning. It finds messages that were returned, that another process
+//     was about to lease, or that became due in a transaction slower than lateCommit. If this fetch is slow, the next
+//     such fetch waits for restAfterFetch times its duration, up to longestRest.
+type cursor struct {
+	poll            time.Duration
+	near, back      queue.Cursor // the starting points that allow for soonCommit and for lateCommit
+	backAt, wholeAt time.Time    // when the next fetch from back, and from the beginning, is due
+	widerAt         time.Time    // when to start further back than the last time
+}
+
+// A message's due time is the start of its transaction, but the message is visible only after the commit. So a fetch
+// starts a little before the last position. Going back by soonCommit covers most transactions, and going back by
+// lateCommit covers nearly all.
+const (
+	lateCommit = time.Second
+	soonCommit = 100 * time.Millisecond
+)
+
+const (
+	restAfterFetch = 20
+	longestRest    = 30 * time.Second
+)
+
+// next returns where to start now.
+func (c *cursor) next(now time.Time) queue.Cursor {
+	switch {
+	case !now.Before(c.wholeAt):
+		return queue.Cursor{}
+	case !now.Before(c.backAt):
+		return c.back
+	default:
+		return c.near
+	}
+}
+
+// rewind makes the next fetch start at the beginning.
+func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
+
+// untilWider returns the time until a fetch will start further back than the last fetch did.
+func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
+
+// advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.
+func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took time.Duration, err error, now time.Time) {
+	whole := from == queue.Cursor{}
+	back := whole || from == c.back
+
+	if err == nil && f.Now != 0 { // Now is 0 if the engine needs no cursors
+		c.near = nextStart(f, limit, soonCommit)
+
+		if back {
+			c.back = nextStart(f, limit, lateCommit)
+		}
+	}
+
+	if whole {
+		c.wholeAt = now.Add(max(c.poll, min(restAfterFetch*took, longestRest)))
+	}
+
+	if back {
+		c.backAt = now.Add(soonCommit)
+		c.widerAt = c.wholeAt
+	} else {
+		c.widerAt = c.backAt
+	}
+}
+
+// nextStart returns where the next fetch can start, without missing messages of transactions that take less than late.
+func nextStart(f queue.Fetched, limit int, late time.Duration) queue.Cursor {
+	safe := queue.Cursor{Due: f.Now - store.Time(late.Microseconds())}
+	if len(f.Messages) < limit || f.Last.Due >= safe.Due {
+		return safe
+	}
+
+	return f.Last
+}

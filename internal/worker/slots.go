@@ -1,0 +1,83 @@
+package worker
+
+import (
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// slots counts how many more messages may be leased. It grants none while the consumer is paused, and few while the
+// subscription's channel is not being read. Otherwise messages would be leased again and again, which would keep them
+// from other processes.
+type slots struct {
+	paused       atomic.Bool  // an operator has paused the consumer
+	abandoned    atomic.Int64 // handlers that still run after their timeout
+	maxAbandoned int64
+
+	mu      sync.Mutex
+	free    int
+	retryAt time.Time // when to try again with one message; zero while somebody reads the channel
+}
+
+// take reserves up to n slots, and returns how many it got.
+func (s *slots) take(n int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	switch noReader := !s.retryAt.IsZero(); {
+	case s.isPaused(), noReader && time.Now().Before(s.retryAt):
+		return 0
+	case noReader:
+		n = 1
+	}
+
+	n = max(0, min(n, s.free)) // free can be negative after a repeated store has leased extra messages
+	s.free -= n
+
+	return n
+}
+
+func (s *slots) give(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.free += n
+}
+
+// releaseSlots frees n slots, and triggers a fetch if messages may be due.
+func (s *subscription) releaseSlots(n int) {
+	s.slots.give(n)
+	s.backlogs.wakeBehind(nil)
+}
+
+func (s *slots) available() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.free
+}
+
+// isPaused reports whether an operator has paused the consumer, or too many handlers are abandoned.
+func (s *slots) isPaused() bool {
+	abandoned := s.abandoned.Load()
+
+	return s.paused.Load() || (abandoned > 0 && abandoned >= s.maxAbandoned)
+}
+
+// readerIsBack records that somebody reads the channel.
+func (s *slots) readerIsBack() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.retryAt = time.Time{}
+}
+
+// readerIsAway records that nobody reads the channel. Messages are left to other processes for about one lease.
+func (s *slots) readerIsAway(lease, poll time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	wait := max(lease, poll)
+	s.retryAt = time.Now().Add(wait/2 + rand.N(wait))
+}
