@@ -7,8 +7,6 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
-	"github.com/watermill-inbox/inbox/internal/pool/session"
-	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
@@ -68,23 +66,6 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	}
 
 	return c.session.steer(route), nil
-}
-
-// beforeJoined is called before a statement in a handler's transaction. The first statement that may write counts as a
-// change to the database session (see [connSession]), and any later statement may be meant to undo that change.
-// beforeJoined reports whether this is such a later statement. If so, the caller passes the statement's error to
-// [connSession.noteResult].
-func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
-	if c.tx != nil {
-		return false
-	}
-
-	mayUndo = c.session.changed
-	if !mayUndo && !query.PlainRead {
-		c.session.noteChange()
-	}
-
-	return mayUndo
 }
 
 // withRealConn takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are
@@ -170,153 +151,4 @@ func (c *conn) Close() error {
 	c.releaseReal()
 
 	return nil
-}
-
-// connSession tracks a virtual connection's statements in a handler's transaction, until the connection returns to the
-// virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
-// and may change that session and change it back.
-type connSession struct {
-	scope   *session.Scope // nil before the first statement that joins a handler
-	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers
-	failed  bool           // a later statement has failed, and may have been meant to undo the change
-}
-
-// steer remembers the scope of a statement that joins a handler's transaction. It sends a later statement without a
-// handler's context to the same scope while that handler runs. It keeps a route that asks for the pool on purpose, or
-// that reports writes.
-func (cs *connSession) steer(route Route) Route {
-	switch {
-	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()):
-		*cs = connSession{scope: route.Scope}
-	case route.Scope != nil:
-		cs.scope = route.Scope
-	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
-		return Route{Scope: cs.scope}
-	}
-
-	return route
-}
-
-func (cs *connSession) noteChange() {
-	cs.changed = true
-	cs.scope.Tx().Leftovers.Add(1)
-}
-
-func (cs *connSession) noteResult(err error) {
-	if cs.changed && err != nil {
-		cs.failed = true
-	}
-}
-
-// end is called when the connection returns to the virtual pool. It assumes that the user has undone any change, unless
-// a statement has failed. After such a failure, the change stays in store.Tx.Leftovers. The real connection is then
-// closed after the transaction, instead of passing its state to the pool's next user.
-func (cs *connSession) end() {
-	if cs.changed && !cs.failed {
-		cs.scope.Tx().Leftovers.Add(-1)
-	}
-
-	*cs = connSession{}
-}
-
-// tx is a transaction that the user has begun: a savepoint under a handler, otherwise a real transaction.
-type tx struct {
-	conn     *conn
-	route    Route
-	real     *sql.Tx             // under a handler, the handler's transaction
-	ender    driver.Tx           // the savepoint, or real
-	prepared map[*stmt]*sql.Stmt // statements that were prepared in this transaction
-}
-
-func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
-
-func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if c.tx != nil {
-		return nil, errors.New("inbox: the connection already has a transaction")
-	}
-
-	route, err := c.route(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	t := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}
-	level := sql.IsolationLevel(opts.Isolation)
-
-	if route.Scope != nil {
-		t.route.Scope, err = route.Scope.Begin(ctx, level)
-		t.real = route.Scope.Tx().SQL.Tx
-		t.ender = t.route.Scope
-	} else {
-		err = c.withRealConn(ctx, route, func() (err error) {
-			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
-			t.ender = t.real
-
-			return err
-		})
-	}
-
-	if err != nil {
-		return nil, err
-	}
-
-	c.tx = t
-
-	return t, nil
-}
-
-func (t *tx) Commit() error {
-	if err := t.leave(); err != nil {
-		return errors.Join(err, t.ender.Rollback())
-	}
-
-	return t.ender.Commit()
-}
-
-func (t *tx) Rollback() error {
-	_ = t.leave() // the rollback undoes whatever has failed
-
-	return t.ender.Rollback()
-}
-
-// leave detaches the transaction from its connection, and closes its statements.
-func (t *tx) leave() (err error) {
-	t.conn.tx = nil
-
-	for s := range t.prepared {
-		err = errors.Join(err, t.closeStmt(s))
-	}
-
-	return err
-}
-
-func (t *tx) prepare(ctx context.Context, s *stmt) error {
-	return t.use(ctx, func() error {
-		prepared, err := t.real.PrepareContext(ctx, s.query) //nolint:sqlclosecheck // closeStmt closes it
-		if err == nil {
-			t.prepared[s] = prepared
-		}
-
-		return err
-	})
-}
-
-func (t *tx) closeStmt(s *stmt) error {
-	prepared, ok := t.prepared[s]
-	if !ok {
-		return nil
-	}
-
-	delete(t.prepared, s)
-
-	return t.use(context.Background(), prepared.Close)
-}
-
-// use calls fn with exclusive use of the real connection.
-func (t *tx) use(ctx context.Context, fn func() error) error {
-	if t.route.Scope == nil {
-		return fn()
-	}
-
-	return t.route.Scope.Use(ctx, fn)
 }

@@ -12,37 +12,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"sync"
-
-	"github.com/watermill-inbox/inbox/internal/pool/bypass"
-	"github.com/watermill-inbox/inbox/internal/pool/session"
-	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
-
-// Route says where the statements of a context go. The zero value is the pool.
-type Route struct {
-	Scope    *session.Scope // the handler's transaction, or nil
-	Detached bool           // the context asks for the pool on purpose, as with inbox.WithoutTx
-	OnWrite  func()         // if not nil, a write is a mistake, and OnWrite precedes each statement that may write
-
-	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
-}
-
-// MayBeMistake reports whether [Route.Report] does anything. If not, the caller need not parse its statement.
-func (r Route) MayBeMistake() bool { return r.OnWrite != nil || r.Bypass != nil }
-
-// startsInHandler reports whether a handler's goroutine has chosen this route. It applies only to routes to the pool.
-func (r Route) startsInHandler() bool { return r.Bypass != nil }
-
-// Report is called before a statement runs, and logs a statement that does not belong on this route.
-func (r Route) Report(query *sqltext.Statement) {
-	if r.OnWrite != nil && !query.PlainRead {
-		r.OnWrite()
-	}
-
-	if r.Bypass != nil {
-		r.Bypass.Report(query)
-	}
-}
 
 // Driver is the driver.Driver and the driver.Connector of the virtual pool. It is safe for concurrent use.
 type Driver struct {
@@ -85,62 +55,3 @@ func (*Driver) Open(string) (driver.Conn, error) {
 
 // Driver returns d.
 func (d *Driver) Driver() driver.Driver { return d }
-
-var errNotJoined = errors.New("inbox: a statement has a handler's context, " +
-	"but its transaction was begun without that context and would commit separately; " +
-	"begin it with BeginTx(msg.Context(), …)")
-
-var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction that was begun outside the handler " +
-	"and would commit after the event is recorded; add the middleware that begins it after ib.Middleware, " +
-	"or wrap the function of ib.AddHandler in that middleware")
-
-// Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the
-// route of that transaction's BeginTx; otherwise outer is nil.
-func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
-	if outer != nil && (outer.Scope != nil || outer.Detached) { // the transaction decides, whatever ctx says
-		route = *outer
-	} else {
-		route, err = d.route(ctx)
-		if err != nil {
-			return Route{}, err
-		}
-	}
-
-	// The statement has a handler's context, but its transaction runs on the pool. The error depends on where that
-	// transaction was begun.
-	if outer != nil && outer.Scope == nil && route.Scope != nil {
-		if !outer.startsInHandler() && bypass.Find(d.pool) != nil {
-			return Route{}, errOuterTx
-		}
-
-		return Route{}, errNotJoined
-	}
-
-	if outer != nil && outer.OnWrite != nil {
-		route.OnWrite = outer.OnWrite
-	}
-
-	route.Bypass = nil
-	if route.Scope == nil {
-		route.Bypass = d.findBypass(route, outer)
-	}
-
-	return route, nil
-}
-
-// findBypass returns the guard for a statement that a handler's goroutine sends to the pool. On other goroutines it
-// returns nil.
-func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
-	handler := bypass.Find(d.pool)
-	if handler == nil {
-		return nil
-	}
-
-	begunOutsideHandler := outer != nil && !outer.startsInHandler()
-
-	return &bypass.Statement{
-		Handler:    handler,
-		Deliberate: route.Detached || route.OnWrite != nil || begunOutsideHandler,
-		InOuterTx:  begunOutsideHandler && !route.Detached,
-	}
-}

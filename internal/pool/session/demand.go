@@ -64,9 +64,6 @@ func (s *Session) FindDemand(connWait, timeout time.Duration) Demand {
 	}
 }
 
-// IsExposed reports whether user code has the sql.Tx itself, so that the session does not see all of its statements.
-func (s *Session) IsExposed() bool { return s.exposed.Load() }
-
 // gaveWay marks the reason of [Session.GiveWay].
 type gaveWay struct{ error }
 
@@ -89,17 +86,6 @@ func (s *Session) GiveWayNow(reason error) {
 // CanGiveWay reports false if a statement such as CALL may have committed a part of the handler's work, which a retry
 // would apply twice. Only servers that need a [store.Guard] commit in that way.
 func (s *Session) CanGiveWay() bool { return !s.mayHaveCommitted.Load() || s.tx.Guard == nil }
-
-// takeReported fails the session if Fail or GiveWay has been called.
-func (s *Session) takeReported() {
-	switch reason := s.reported.Load(); {
-	case reason == nil:
-	case errors.As(*reason, new(gaveWay)):
-		s.failForRetry(*reason)
-	default:
-		s.fail(*reason)
-	}
-}
 
 // HasGivenWay reports whether the session has failed through [Session.GiveWay].
 func (s *Session) HasGivenWay() bool {

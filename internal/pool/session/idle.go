@@ -67,21 +67,6 @@ func (s *Session) ifIdleLocked(fn func(conn store.IdleConn)) (called bool) {
 	return s.cursor == nil && s.tx.IfIdle(s.exposed.Load, fn)
 }
 
-// markExposed records that user code gets the transaction itself. That is the last chance to ask the server for the id
-// of the connection. The caller may be inside a statement, for example in a driver's hook, so markExposed never waits
-// for a statement to end.
-func (s *Session) markExposed() {
-	if !s.exposed.Load() && s.tx.NeedsBackendID() && s.mu.TryLock() {
-		if s.cursor == nil {
-			s.tx.IfIdle(s.exposed.Load, func(conn store.IdleConn) { s.tx.LearnBackendID(s.ctx, conn) })
-		}
-
-		s.mu.Unlock()
-	}
-
-	s.exposed.Store(true)
-}
-
 func (s *Session) readAhead() {
 	c := s.cursor
 	if c == nil {

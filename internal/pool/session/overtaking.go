@@ -3,7 +3,6 @@ package session
 import (
 	"errors"
 	"slices"
-	"time"
 )
 
 // A goroutine waits for another goroutine's nested transaction only while that transaction is in use, because an idle
@@ -18,10 +17,6 @@ import (
 var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows while a BeginTx or InTx of the handler " +
 	"was idle, and that transaction then continued, which could lose an update; " +
 	"let the goroutine use the same sql.Tx, or end the transaction first")
-
-// SetTurnLimit sets how long a savepoint may be idle before other goroutines stop waiting for its end. It must precede
-// the first handler.
-func (s *Session) SetTurnLimit(limit time.Duration) { s.turnLimit = limit }
 
 // NeedsLongerTurns reports whether the session failed for a reason that a higher [Session.SetTurnLimit] may prevent.
 func (s *Session) NeedsLongerTurns() bool { return errors.Is(s.knownFailure(), errOvertaken) }

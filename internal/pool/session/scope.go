@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
@@ -98,22 +96,6 @@ func (sc *Scope) EnterCallback() (leave func()) {
 	return func() { sc.session.callback.Store(nil) }
 }
 
-// Owner is the goroutine that calls the handlers.
-type Owner interface{ IsCalling() bool }
-
-// RecogniseOwner lets the session recognise its owner. That saves a [call.Goroutine] for each of the owner's
-// savepoints, which would take a tenth of an event's processor time. It must precede the first handler.
-func (s *Session) RecogniseOwner(owner Owner) { s.owner = owner }
-
-// goroutine identifies the calling goroutine within the session.
-func (s *Session) goroutine() string {
-	if s.owner != nil && s.owner.IsCalling() {
-		return "owner"
-	}
-
-	return call.Goroutine()
-}
-
 // lock takes s.mu. It fails instead if the statement that holds s.mu is waiting for the calling goroutine, see
 // [Scope.EnterCallback]. If goroutines cannot be told apart, it fails for every caller during such a wait.
 func (s *Session) lock() error {
@@ -124,109 +106,4 @@ func (s *Session) lock() error {
 	s.mu.Lock()
 
 	return nil
-}
-
-// awaitTurn waits until the scope may use the connection, and buffers any open result. Savepoints form a stack, so a
-// goroutine waits for the end of another goroutine's savepoint. The caller holds the lock, which is released while
-// waiting.
-func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
-	s := sc.session
-
-	for {
-		if !sc.handler.Open() {
-			return ErrEnded
-		}
-
-		// An open query may have a savepoint of its own. Buffering the result ends that savepoint.
-		if s.cursor != nil && s.cursor.statement.savepoint != nil {
-			s.bufferResult()
-		}
-
-		s.rollBackCanceled()
-
-		switch {
-		case s.failure != nil:
-			return s.handlerError()
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
-			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s",
-				sc.savepoint.abortedBy.Error())
-		case sc.savepoint != nil && sc.savepoint.ended:
-			return sql.ErrTxDone
-		}
-
-		blocker := sc.blocker(forInTx)
-		if blocker == nil {
-			s.bufferResult()
-
-			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
-				// The server refuses all statements until top is rolled back. The code that began top may have deferred
-				// its rollback, so roll back now.
-				_ = s.rollBack(top) // a failed rollback fails the session
-
-				continue
-			}
-
-			return s.handlerError()
-		}
-
-		if remaining := s.turnLimit - time.Since(s.lastUse); remaining > 0 {
-			s.awaitRelease(ctx, remaining)
-		} else {
-			blocker.shared = true
-		}
-	}
-}
-
-// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. forInTx says that the
-// scope is about to begin an InTx. Only then does it wait for another InTx. A statement does not wait for an InTx,
-// because the function of that InTx may have started the calling goroutine.
-func (sc *Scope) blocker(forInTx bool) *savepoint {
-	top := sc.session.innermost()
-
-	switch {
-	case top == nil, top == sc.savepoint:
-		return nil
-	case top.shared: // it has been idle for too long, see Session.SetTurnLimit
-		return nil
-	case top.ofInTx && !forInTx:
-		return nil
-	case top.goroutine == sc.session.goroutine(): // the goroutine would wait for itself
-		return nil
-	default:
-		return top
-	}
-}
-
-// awaitRelease releases the lock until a savepoint ends, the session fails, ctx ends or limit has passed.
-func (s *Session) awaitRelease(ctx context.Context, limit time.Duration) {
-	if s.released == nil {
-		s.released = make(chan struct{})
-	}
-
-	released := s.released
-
-	s.mu.Unlock()
-	defer s.mu.Lock()
-
-	select {
-	case <-released:
-	case <-ctx.Done():
-	case <-time.After(limit):
-	}
-}
-
-func (s *Session) wakeWaiters() {
-	if s.released != nil {
-		close(s.released)
-		s.released = nil
-	}
-}
-
-// noteUse restarts the idle time that [Session.SetTurnLimit] limits.
-func (s *Session) noteUse() {
-	if len(s.savepoints) > 0 {
-		s.lastUse = time.Now()
-	}
 }

@@ -2,9 +2,6 @@ package session
 
 import (
 	"database/sql"
-	"errors"
-	"fmt"
-	"time"
 
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
@@ -26,11 +23,72 @@ type SnapshotKeeper interface {
 	KeepsSnapshot()
 }
 
-// IsolationError asks for a new transaction at another isolation level.
-type IsolationError struct{ Needed sql.IsolationLevel }
+// checkSnapshot fails the session with an [IsolationError] if a statement could give another result than on a pool.
+func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
+	s := sc.session
+	if !s.followsSnapshot() {
+		return nil
+	}
 
-func (e *IsolationError) Error() string {
-	return fmt.Sprintf("inbox: the handler needs isolation level %s to read what it would read on a pool", e.Needed)
+	own := new(accesses)
+	if sc.savepoint != nil {
+		own = &sc.savepoint.accesses
+	}
+
+	fitsReadCommitted := own.admit(query.Access)
+	s.snapshot.needsGapLocks = s.snapshot.needsGapLocks || !fitsReadCommitted
+	s.snapshot.hasRead = s.snapshot.hasRead || query.Access == sqltext.SnapshotRead
+
+	repeated, polling := s.polling.note(query, args)
+	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
+
+	admitted := s.admitAccess(query.Access)
+	// A repeated read may be looking for another commit, which the snapshot would never show.
+	outdated := !admitted || (repeated && !s.adapted)
+	// At SERIALIZABLE, each read locks its rows. These locks block the commit for which a polling handler waits, and
+	// would block the rest of the service for a whole batch.
+	locksAreHarmful := (polling || needsNoLock) && s.isolation == sql.LevelSerializable
+
+	switch {
+	case outdated && s.needsGapLocks():
+		return s.requireIsolation(sql.LevelSerializable)
+	case outdated, locksAreHarmful:
+		return s.requireIsolation(sql.LevelReadCommitted)
+	default:
+		return nil
+	}
+}
+
+// followsSnapshot reports whether the session has to check statements against the rules at the top of this file. It
+// does on a [SnapshotKeeper] if the inbox has chosen the isolation level, or if the level is REPEATABLE READ or not
+// known yet.
+func (s *Session) followsSnapshot() bool {
+	_, keeps := s.dialect.(SnapshotKeeper)
+
+	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
+}
+
+// admitAccess records an access, and reports whether the table at the top of this file allows it. Code that has the
+// sql.Tx itself expects a transaction of its own at the default level, so no other statement may have taken the
+// snapshot.
+func (s *Session) admitAccess(access sqltext.Access) bool {
+	switch s.isolation {
+	case sql.LevelSerializable:
+		return true
+	case sql.LevelReadCommitted:
+		return !s.needsGapLocks()
+	default:
+		// The inbox's own queries may have taken the snapshot before the handler's statement.
+		if s.tx.HasRead.Load() {
+			s.snapshot.taken = true
+			s.snapshot.outdated = true
+		}
+
+		admitted := s.snapshot.admit(access)
+		sharesSnapshot := s.snapshot.taken && s.exposed.Load()
+
+		return admitted && !sharesSnapshot
+	}
 }
 
 // snapshot tracks the snapshot that the transaction has at REPEATABLE READ.
@@ -39,6 +97,36 @@ type snapshot struct {
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 
 	hasRead, needsGapLocks bool // tracked at every isolation level; see [Session.LocksAndReads]
+}
+
+// admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.
+func (s *snapshot) admit(access sqltext.Access) (ok bool) {
+	switch access {
+	case sqltext.NoAccess:
+		return true
+	case sqltext.SnapshotRead:
+		s.taken = true
+
+		return !s.outdated
+	case sqltext.ValuesInsert, sqltext.RowWrite, sqltext.KeyedWrite, sqltext.CurrentAccess:
+		s.outdated = s.taken
+
+		return true
+	default:
+		ok = access == sqltext.MixedAccess && !s.taken
+		s.taken = true
+		s.outdated = true
+
+		return ok
+	}
+}
+
+// beginReads is called before each handler. A snapshot that an earlier handler of the batch has taken is outdated.
+func (s *Session) beginReads(h Handler) {
+	s.snapshot.taken = s.snapshot.taken || s.exposed.Load()
+	s.snapshot.outdated = s.snapshot.taken
+	s.handler = h
+	s.polling.reads = nil
 }
 
 // accesses tracks the statements of a transaction of the user. On a pool, any other statement is a transaction of its
@@ -92,90 +180,6 @@ func (s *Session) LocksAndReads() (needsGapLocks, hasRead bool) {
 
 func (s *Session) needsGapLocks() bool { return s.snapshot.needsGapLocks || s.exposed.Load() }
 
-// admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.
-func (s *snapshot) admit(access sqltext.Access) (ok bool) {
-	switch access {
-	case sqltext.NoAccess:
-		return true
-	case sqltext.SnapshotRead:
-		s.taken = true
-
-		return !s.outdated
-	case sqltext.ValuesInsert, sqltext.RowWrite, sqltext.KeyedWrite, sqltext.CurrentAccess:
-		s.outdated = s.taken
-
-		return true
-	default:
-		ok = access == sqltext.MixedAccess && !s.taken
-		s.taken = true
-		s.outdated = true
-
-		return ok
-	}
-}
-
-// Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's
-// previous transaction.
-func (s *Session) Adapt(patience time.Duration) {
-	s.adapted = true
-	s.polling.began = time.Now()
-	s.polling.patience = patience
-}
-
-// NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
-func (s *Session) NeededIsolation() sql.IsolationLevel {
-	var wanted *IsolationError
-	if errors.As(s.knownFailure(), &wanted) {
-		return wanted.Needed
-	}
-
-	return sql.LevelDefault
-}
-
-// beginReads is called before each handler. A snapshot that an earlier handler of the batch has taken is outdated.
-func (s *Session) beginReads(h Handler) {
-	s.snapshot.taken = s.snapshot.taken || s.exposed.Load()
-	s.snapshot.outdated = s.snapshot.taken
-	s.handler = h
-	s.polling.reads = nil
-}
-
-// checkSnapshot fails the session with an [IsolationError] if a statement could give another result than on a pool.
-func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
-	s := sc.session
-	if !s.followsSnapshot() {
-		return nil
-	}
-
-	own := new(accesses)
-	if sc.savepoint != nil {
-		own = &sc.savepoint.accesses
-	}
-
-	fitsReadCommitted := own.admit(query.Access)
-	s.snapshot.needsGapLocks = s.snapshot.needsGapLocks || !fitsReadCommitted
-	s.snapshot.hasRead = s.snapshot.hasRead || query.Access == sqltext.SnapshotRead
-
-	repeated, polling := s.polling.note(query, args)
-	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
-
-	admitted := s.admitAccess(query.Access)
-	// A repeated read may be looking for another commit, which the snapshot would never show.
-	outdated := !admitted || (repeated && !s.adapted)
-	// At SERIALIZABLE, each read locks its rows. These locks block the commit for which a polling handler waits, and
-	// would block the rest of the service for a whole batch.
-	locksAreHarmful := (polling || needsNoLock) && s.isolation == sql.LevelSerializable
-
-	switch {
-	case outdated && s.needsGapLocks():
-		return s.requireIsolation(sql.LevelSerializable)
-	case outdated, locksAreHarmful:
-		return s.requireIsolation(sql.LevelReadCommitted)
-	default:
-		return nil
-	}
-}
-
 // admitExposure stops a handler before it uses the sql.Tx itself at the wrong level. The caller may be inside a
 // statement, so admitExposure does not wait for the lock. If the lock is taken, it leaves the check to
 // [Session.Settle].
@@ -199,74 +203,4 @@ func (s *Session) checkExposure() error {
 	s.bufferResult()
 
 	return s.requireIsolation(sql.LevelSerializable)
-}
-
-// followsSnapshot reports whether the session has to check statements against the rules at the top of this file. It
-// does on a [SnapshotKeeper] if the inbox has chosen the isolation level, or if the level is REPEATABLE READ or not
-// known yet.
-func (s *Session) followsSnapshot() bool {
-	_, keeps := s.dialect.(SnapshotKeeper)
-
-	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
-}
-
-// admitAccess records an access, and reports whether the table at the top of this file allows it. Code that has the
-// sql.Tx itself expects a transaction of its own at the default level, so no other statement may have taken the
-// snapshot.
-func (s *Session) admitAccess(access sqltext.Access) bool {
-	switch s.isolation {
-	case sql.LevelSerializable:
-		return true
-	case sql.LevelReadCommitted:
-		return !s.needsGapLocks()
-	default:
-		// The inbox's own queries may have taken the snapshot before the handler's statement.
-		if s.tx.HasRead.Load() {
-			s.snapshot.taken = true
-			s.snapshot.outdated = true
-		}
-
-		admitted := s.snapshot.admit(access)
-		sharesSnapshot := s.snapshot.taken && s.exposed.Load()
-
-		return admitted && !sharesSnapshot
-	}
-}
-
-// requireIsolation fails the session, so that the inbox repeats the handler at the needed level. If the handler must
-// keep its level, requireIsolation only tells the [Handler], and lets the statement run.
-func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
-	if err := s.readIsolation(); err != nil {
-		s.fail(err)
-
-		return err
-	}
-
-	switch {
-	case !s.followsSnapshot(): // the level that was just read keeps no snapshot, so nothing needs to change
-	case s.mustKeepIsolation():
-		s.handler.NoteUnfitIsolation(s.isolation)
-	default:
-		if needed == sql.LevelSerializable && !s.tx.Batch {
-			s.handler.NoteSerializable()
-		}
-
-		s.failForRetry(&IsolationError{Needed: needed})
-
-		return ErrMustRetry
-	}
-
-	return nil
-}
-
-// mustKeepIsolation reports whether the handler must not be repeated at another level. That has two possible reasons:
-// the user has chosen the level and the handler runs alone, or the handler runs at SERIALIZABLE and may have committed
-// work that a repetition would apply twice.
-func (s *Session) mustKeepIsolation() bool {
-	chosenByUser := s.requested && !s.adapted
-	if chosenByUser && !s.tx.Batch {
-		return true
-	}
-
-	return s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load()
 }

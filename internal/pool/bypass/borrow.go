@@ -1,0 +1,134 @@
+package bypass
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// The reasons why a statement stops waiting for a connection.
+var (
+	errHeldByHandlers = errors.New("handlers hold all connections")
+	errGivingWay      = errors.New("the pool is stuck, and the handler gives its connection to another handler")
+)
+
+// starvedChecks is how many checks in a row must find that no connection will become free.
+const starvedChecks = 3
+
+// Pool is the pool that a statement takes its connection from.
+type Pool struct {
+	Size    int // 0 means no limit
+	Connect func(ctx context.Context) error
+
+	// IsExhausted reports whether all connections have stayed in use since its previous call. Set it if the handlers'
+	// transactions might use another pool, as with pgx. If it is nil, Borrow assumes that they use this pool.
+	IsExhausted func() bool
+}
+
+// Borrow takes a connection from a pool. The caller calls giveBack when it has returned the connection.
+//
+// Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
+// waiting for the handlers, as a subscriber of watermill-sql does. The handler is then rolled back and repeated, unless
+// it is the only handler, the pool is too small to share, or part of its work may be committed.
+func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	s.waiting.Store(true)
+
+	held := 0
+	stuck := 0
+	isStuck := s.DB.WatchPool()
+	stop := call.Every(s.DB.Timing.Bypass, func() bool {
+		exhausted := pool.IsExhausted == nil || pool.IsExhausted()
+		kept, anyComing := s.countConnections()
+
+		held = extendSeries(held, exhausted && pool.Size > 0 && kept >= pool.Size && !anyComing)
+		stuck = extendSeries(stuck, isStuck() && !anyComing)
+
+		switch {
+		case held >= starvedChecks:
+			cancel(errHeldByHandlers)
+		case stuck >= starvedChecks && s.Session.CanGiveWay():
+			lowered := s.DB.AdmitFewerHandlers()
+			if lowered {
+				cancel(errGivingWay)
+			}
+		}
+
+		return ctx.Err() == nil
+	})
+
+	err = pool.Connect(ctx)
+
+	stop()
+	s.waiting.Store(false)
+
+	switch cause := context.Cause(ctx); {
+	case err == nil:
+		s.borrowed.Add(1)
+
+		return func() { s.borrowed.Add(-1) }, nil
+	case errors.Is(cause, errHeldByHandlers):
+		neededSize := max(pool.Size+1, store.SmallestSharedPool)
+		problem := fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size)
+		fix := fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", neededSize)
+
+		return nil, s.fail(problem, fix)
+	case errors.Is(cause, errGivingWay):
+		return nil, s.giveWay(pool.Size)
+	default:
+		return nil, err
+	}
+}
+
+// giveWay makes the inbox repeat the handler. It logs no warning, because correct code can need a second connection
+// too.
+func (s *Statement) giveWay(size int) error {
+	site := CallSite()
+	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and gets no connection "+
+		"of the pool of %d", site, size)
+
+	s.Session.GiveWay(err)
+
+	fields := s.Event.LogFields().Add(watermill.LogFields{"call_site": site})
+	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, "+
+		"because the pool had no second connection for it; passing msg.Context() or a larger pool avoids that", fields)
+
+	return err
+}
+
+// extendSeries returns the length of a series of checks after a further check.
+func extendSeries(series int, found bool) int {
+	if !found {
+		return 0
+	}
+
+	return series + 1
+}
+
+// countConnections counts the pool's connections that no handler can give back before it gets another connection: the
+// connection of each transaction, and the borrowed connections of waiting handlers. anyComing reports whether another
+// handler is using a second connection, which it will give back.
+func (h *Handler) countConnections() (kept int, anyComing bool) {
+	for other := range running.all() {
+		if other.DB.Pool.DB != h.DB.Pool.DB {
+			continue
+		}
+
+		kept++
+
+		if borrowed := int(other.borrowed.Load()); other.waiting.Load() {
+			kept += borrowed
+		} else if borrowed > 0 {
+			anyComing = true
+		}
+	}
+
+	return kept, anyComing
+}

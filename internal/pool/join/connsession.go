@@ -1,0 +1,70 @@
+package join
+
+import (
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+)
+
+// connSession tracks a virtual connection's statements in a handler's transaction, until the connection returns to the
+// virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
+// and may change that session and change it back.
+type connSession struct {
+	scope   *session.Scope // nil before the first statement that joins a handler
+	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers
+	failed  bool           // a later statement has failed, and may have been meant to undo the change
+}
+
+// steer remembers the scope of a statement that joins a handler's transaction. It sends a later statement without a
+// handler's context to the same scope while that handler runs. It keeps a route that asks for the pool on purpose, or
+// that reports writes.
+func (cs *connSession) steer(route Route) Route {
+	switch {
+	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()):
+		*cs = connSession{scope: route.Scope}
+	case route.Scope != nil:
+		cs.scope = route.Scope
+	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
+		return Route{Scope: cs.scope}
+	}
+
+	return route
+}
+
+// beforeJoined is called before a statement in a handler's transaction. The first statement that may write counts as a
+// change to the database session (see [connSession]), and any later statement may be meant to undo that change.
+// beforeJoined reports whether this is such a later statement. If so, the caller passes the statement's error to
+// [connSession.noteResult].
+func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
+	if c.tx != nil {
+		return false
+	}
+
+	mayUndo = c.session.changed
+	if !mayUndo && !query.PlainRead {
+		c.session.noteChange()
+	}
+
+	return mayUndo
+}
+
+func (cs *connSession) noteChange() {
+	cs.changed = true
+	cs.scope.Tx().Leftovers.Add(1)
+}
+
+func (cs *connSession) noteResult(err error) {
+	if cs.changed && err != nil {
+		cs.failed = true
+	}
+}
+
+// end is called when the connection returns to the virtual pool. It assumes that the user has undone any change, unless
+// a statement has failed. After such a failure, the change stays in store.Tx.Leftovers. The real connection is then
+// closed after the transaction, instead of passing its state to the pool's next user.
+func (cs *connSession) end() {
+	if cs.changed && !cs.failed {
+		cs.scope.Tx().Leftovers.Add(-1)
+	}
+
+	*cs = connSession{}
+}

@@ -1,0 +1,110 @@
+package join
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+)
+
+// tx is a transaction that the user has begun: a savepoint under a handler, otherwise a real transaction.
+type tx struct {
+	conn     *conn
+	route    Route
+	real     *sql.Tx             // under a handler, the handler's transaction
+	ender    driver.Tx           // the savepoint, or real
+	prepared map[*stmt]*sql.Stmt // statements that were prepared in this transaction
+}
+
+func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
+
+func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if c.tx != nil {
+		return nil, errors.New("inbox: the connection already has a transaction")
+	}
+
+	route, err := c.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	t := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}
+	level := sql.IsolationLevel(opts.Isolation)
+
+	if route.Scope != nil {
+		t.route.Scope, err = route.Scope.Begin(ctx, level)
+		t.real = route.Scope.Tx().SQL.Tx
+		t.ender = t.route.Scope
+	} else {
+		err = c.withRealConn(ctx, route, func() (err error) {
+			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+			t.ender = t.real
+
+			return err
+		})
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	c.tx = t
+
+	return t, nil
+}
+
+func (t *tx) Commit() error {
+	if err := t.leave(); err != nil {
+		return errors.Join(err, t.ender.Rollback())
+	}
+
+	return t.ender.Commit()
+}
+
+func (t *tx) Rollback() error {
+	_ = t.leave() // the rollback undoes whatever has failed
+
+	return t.ender.Rollback()
+}
+
+// leave detaches the transaction from its connection, and closes its statements.
+func (t *tx) leave() (err error) {
+	t.conn.tx = nil
+
+	for s := range t.prepared {
+		err = errors.Join(err, t.closeStmt(s))
+	}
+
+	return err
+}
+
+func (t *tx) prepare(ctx context.Context, s *stmt) error {
+	return t.use(ctx, func() error {
+		prepared, err := t.real.PrepareContext(ctx, s.query) //nolint:sqlclosecheck // closeStmt closes it
+		if err == nil {
+			t.prepared[s] = prepared
+		}
+
+		return err
+	})
+}
+
+func (t *tx) closeStmt(s *stmt) error {
+	prepared, ok := t.prepared[s]
+	if !ok {
+		return nil
+	}
+
+	delete(t.prepared, s)
+
+	return t.use(context.Background(), prepared.Close)
+}
+
+// use calls fn with exclusive use of the real connection.
+func (t *tx) use(ctx context.Context, fn func() error) error {
+	if t.route.Scope == nil {
+		return fn()
+	}
+
+	return t.route.Scope.Use(ctx, fn)
+}

@@ -1,0 +1,150 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
+	"which aborted the transaction")
+
+// ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
+// It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
+	"and the inbox calls the handler again")
+
+// Check returns nil if the transaction can still be used and committed, and otherwise the reason.
+func (s *Session) Check() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.check()
+}
+
+func (s *Session) check() error {
+	s.takeReported()
+
+	// abortedBy is quoted and not wrapped, because callers would mistake it for the error of their own statement.
+	if s.abortedBy != nil {
+		s.failForRetry(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
+	}
+
+	return s.failure
+}
+
+// Fail keeps the transaction from being committed. It takes no lock, because the caller may be inside a running
+// statement, for example in the Value method of an argument.
+func (s *Session) Fail(reason error) { s.reported.CompareAndSwap(nil, &reason) }
+
+// takeReported fails the session if Fail or GiveWay has been called.
+func (s *Session) takeReported() {
+	switch reason := s.reported.Load(); {
+	case reason == nil:
+	case errors.As(*reason, new(gaveWay)):
+		s.failForRetry(*reason)
+	default:
+		s.fail(*reason)
+	}
+}
+
+// fail keeps the transaction from being committed. The first reason counts.
+func (s *Session) fail(reason error) {
+	if s.failure == nil {
+		s.failure = reason
+	}
+
+	s.wakeWaiters()
+}
+
+// failForRetry fails the session for a reason that may not recur in a new transaction, and ends the handler's context.
+func (s *Session) failForRetry(reason error) {
+	if s.failure != nil {
+		return
+	}
+
+	s.fail(reason)
+	s.mustRetry = true
+
+	if interrupt, ok := s.interrupt.Load().(context.CancelCauseFunc); ok {
+		interrupt(ErrMustRetry)
+	}
+}
+
+// refuseForRetry calls failForRetry, and returns the error that the handler's current statement gets.
+func (s *Session) refuseForRetry(reason error) error {
+	s.failForRetry(reason)
+
+	return s.handlerError()
+}
+
+// failAndRollBack does nothing if err is nil. Otherwise the server may have ended the transaction, so it rolls back the
+// sql.Tx to keep the handler from writing outside a transaction.
+func (s *Session) failAndRollBack(err error) error {
+	if err != nil {
+		s.fail(err)
+		_ = s.tx.SQL.Rollback()
+	}
+
+	return err
+}
+
+// handlerError returns the error that a handler's calls get from a failed session, or nil.
+func (s *Session) handlerError() error {
+	err := s.check()
+	if !s.mustRetry {
+		return err
+	}
+
+	return ErrMustRetry
+}
+
+// SetInterrupt sets the function that ends the running handler's context when the session fails with [ErrMustRetry].
+func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(interrupt) }
+
+// Explain returns the error of a handler's call, given the error that the handler has returned. After [ErrMustRetry]
+// the result wraps only the original failure, so that nothing which the handler has added to it decides the outcome.
+func (s *Session) Explain(returned error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.takeReported()
+	switch {
+	case !s.mustRetry:
+		return returned
+	case returned == nil || errors.Is(s.failure, returned):
+		return s.failure
+	default:
+		return fmt.Errorf("%w; the handler then returned: %s", s.failure, returned.Error())
+	}
+}
+
+// NeedsGuards reports whether the session failed for a reason that [Handler.GuardsStatements] prevents.
+func (s *Session) NeedsGuards() bool { return errors.Is(s.knownFailure(), errIgnoredFailure) }
+
+// knownFailure returns the failure so far. Unlike Check, it looks for no new failure.
+func (s *Session) knownFailure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.failure
+}
+
+// NoteError gets the result of statements that ran directly on the sql.Tx. It fails the session if the error may be a
+// batch's lock timeout, and ignores all other errors.
+func (s *Session) NoteError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err != nil && s.isBatchLockTimeout(err) {
+		s.fail(err)
+	}
+}
+
+// isBatchLockTimeout reports whether err may be due to the short lock timeout of a batch. The handler must not continue
+// after such an error, because the statement might succeed in a transaction of its own.
+func (s *Session) isBatchLockTimeout(err error) bool {
+	return s.tx.Batch && s.dialect.ClassifyError(err) == store.Locked
+}

@@ -1,0 +1,59 @@
+package session
+
+import (
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// admitByGuard shows the next statement to the transaction's [store.Guard], if the engine has set any.
+func (s *Session) admitByGuard(command sqltext.Command) error {
+	if s.tx.Guard == nil {
+		return nil
+	}
+
+	// A statement that may end the transaction engages the guard. In a batch, a savepoint command counts as such a
+	// statement: the guard sets a savepoint of its own there, which the release of an earlier savepoint would also
+	// release.
+	keepsTx := command == sqltext.DataCommand || (command == sqltext.SavepointCommand && !s.tx.Batch)
+
+	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
+}
+
+// noteFailedStatement engages the guard, because the server may have rolled back.
+func (s *Session) noteFailedStatement() {
+	if s.tx.Guard != nil {
+		_ = s.failAndRollBack(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
+	}
+}
+
+var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, " +
+	"which other events share")
+
+// checkCommit is called before each statement, and fails a batch that the statement could commit. The handler then runs
+// alone. Only a server that needs a [store.Guard] also commits implicitly.
+func (s *Session) checkCommit(effects sqltext.Effects) error {
+	mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil)
+	if !mayCommit || !s.tx.Batch {
+		return nil
+	}
+
+	return s.refuseForRetry(errCommitInBatch)
+}
+
+// noteMayCommit is called before a statement that may commit the transaction. It has the engine identify the
+// transaction first, so that a commit can be detected later (see [store.CommitDetector]).
+func (s *Session) noteMayCommit() {
+	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
+		err := detector.EnsureStamp(s.ctx, s.tx)
+		s.mayHaveCommitted.Store(err == nil) // after an error the transaction cannot commit
+	}
+}
+
+// MayHaveCommitted reports whether a handler may have committed the transaction. It must precede the rollback.
+func (s *Session) MayHaveCommitted() bool {
+	detector, ok := s.dialect.(store.CommitDetector)
+
+	return ok && (s.mayHaveCommitted.Load() || (s.exposed.Load() && detector.MayHaveEnded(s.tx)))
+}

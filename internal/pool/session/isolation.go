@@ -1,0 +1,119 @@
+package session
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
+	if dialect, ok := s.dialect.(isolationReader); !ok || wanted <= dialect.WeakestIsolation() {
+		return nil
+	}
+
+	if err := s.readIsolation(); err != nil {
+		return err
+	}
+
+	level := s.isolation
+	// A handler that would fail alone must not succeed only because its batch has a stricter level.
+	if s.adapted && s.tx.Batch {
+		level = min(level, sql.LevelRepeatableRead)
+	}
+
+	if wanted <= level {
+		return nil
+	}
+
+	if s.adapted && level == sql.LevelReadCommitted { // the inbox has lowered the level, and can raise it again
+		return s.requireIsolation(sql.LevelSerializable)
+	}
+
+	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
+		"raise it for this handler with inbox.WithConsumerTxOptions, "+
+		"or for all with inbox.WithTxOptions", wanted, level)
+}
+
+// isolationReader is a dialect with several isolation levels. All transactions of other dialects are serializable.
+type isolationReader interface {
+	WeakestIsolation() sql.IsolationLevel
+	DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error)
+}
+
+func (s *Session) readIsolation() (err error) {
+	if dialect, ok := s.dialect.(isolationReader); ok && s.isolation == sql.LevelDefault {
+		s.isolation, err = dialect.DefaultIsolation(s.ctx, s.tx)
+		if err != nil {
+			return fmt.Errorf("inbox: reading the isolation level: %w", err)
+		}
+	}
+
+	return nil
+}
+
+// IsolationError asks for a new transaction at another isolation level.
+type IsolationError struct{ Needed sql.IsolationLevel }
+
+func (e *IsolationError) Error() string {
+	return fmt.Sprintf("inbox: the handler needs isolation level %s to read what it would read on a pool", e.Needed)
+}
+
+// requireIsolation fails the session, so that the inbox repeats the handler at the needed level. If the handler must
+// keep its level, requireIsolation only tells the [Handler], and lets the statement run.
+func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
+	if err := s.readIsolation(); err != nil {
+		s.fail(err)
+
+		return err
+	}
+
+	switch {
+	case !s.followsSnapshot(): // the level that was just read keeps no snapshot, so nothing needs to change
+	case s.mustKeepIsolation():
+		s.handler.NoteUnfitIsolation(s.isolation)
+	default:
+		if needed == sql.LevelSerializable && !s.tx.Batch {
+			s.handler.NoteSerializable()
+		}
+
+		s.failForRetry(&IsolationError{Needed: needed})
+
+		return ErrMustRetry
+	}
+
+	return nil
+}
+
+// mustKeepIsolation reports whether the handler must not be repeated at another level. That has two possible reasons:
+// the user has chosen the level and the handler runs alone, or the handler runs at SERIALIZABLE and may have committed
+// work that a repetition would apply twice.
+func (s *Session) mustKeepIsolation() bool {
+	chosenByUser := s.requested && !s.adapted
+	if chosenByUser && !s.tx.Batch {
+		return true
+	}
+
+	return s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load()
+}
+
+// NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
+func (s *Session) NeededIsolation() sql.IsolationLevel {
+	var wanted *IsolationError
+	if errors.As(s.knownFailure(), &wanted) {
+		return wanted.Needed
+	}
+
+	return sql.LevelDefault
+}
+
+// Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's
+// previous transaction.
+func (s *Session) Adapt(patience time.Duration) {
+	s.adapted = true
+	s.polling.began = time.Now()
+	s.polling.patience = patience
+}
