@@ -10,15 +10,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// OutermostInTx is the name of the savepoint of an inbox.InTx that is not inside another savepoint.
-const OutermostInTx = session.InTxPrefix + "1"
-
-// ErrRolledBack is the result of [Scope.Commit] after a failed statement has aborted the savepoint.
-var ErrRolledBack = session.ErrRolledBack
-
-// IsPlainRead reports whether a statement only reads. In doubt it returns false.
-func IsPlainRead(query string) bool { return sqltext.IsPlainRead(query) }
-
 // Router routes statements as Inbox.DB does, for clients that do not use database/sql.
 type Router struct {
 	driver *join.Driver
@@ -27,13 +18,6 @@ type Router struct {
 
 // NewRouter returns the router of db, which must be the result of Inbox.DB.
 func NewRouter(db *sql.DB) Router { return Router{driver: db.Driver().(*join.Driver)} }
-
-// Scope returns the transaction that a statement joins, or nil if the statement belongs on the pool.
-func (r Router) Scope(ctx context.Context, query string) (*Scope, error) {
-	scope, _, err := r.Route(ctx, query)
-
-	return scope, err
-}
 
 // Route is like [Router.Scope], but also returns a [Bypass] if a handler's goroutine sends the statement to the pool.
 func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error) {
@@ -54,40 +38,12 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 	return nil, bypassOf(route), nil
 }
 
-// Bypass returns the [Bypass] of a transaction that a handler's goroutine has begun on the pool, or nil. r must be a
-// result of [Router.Begin].
-func (r Router) Bypass() *Bypass { return bypassOf(*r.outer) }
+// Scope returns the transaction that a statement joins, or nil if the statement belongs on the pool.
+func (r Router) Scope(ctx context.Context, query string) (*Scope, error) {
+	scope, _, err := r.Route(ctx, query)
 
-// Bypass keeps a statement that a handler sends to the pool from waiting for that handler.
-type Bypass struct{ statement *bypass.Statement }
-
-func bypassOf(route join.Route) *Bypass {
-	if route.Bypass == nil {
-		return nil
-	}
-
-	return &Bypass{route.Bypass}
+	return scope, err
 }
-
-// Borrow calls [Bypass.BorrowFrom] without isExhausted. It serves the modules that do not observe their pool.
-func (b *Bypass) Borrow(
-	ctx context.Context, size int, connect func(ctx context.Context) error,
-) (giveBack func(), err error) {
-	return b.BorrowFrom(ctx, size, nil, connect)
-}
-
-// BorrowFrom calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding
-// the whole pool. isExhausted reports whether all connections have stayed in use since its previous call. The caller
-// calls giveBack when it has returned the connection.
-func (b *Bypass) BorrowFrom(
-	ctx context.Context, size int, isExhausted func() bool, connect func(ctx context.Context) error,
-) (giveBack func(), err error) {
-	return b.statement.Borrow(ctx, bypass.Pool{Size: size, Connect: connect, IsExhausted: isExhausted})
-}
-
-// Watch calls send, which runs the statement in the server process pid. It cancels the statement if the statement waits
-// for the handler's locks.
-func (b *Bypass) Watch(pid int64, send func() error) error { return b.statement.Watch(pid, send) }
 
 // Begin returns the router for the statements of a new transaction of the caller. Under a handler it also returns the
 // savepoint that stands for the transaction. That savepoint stays open when ctx ends. If savepoint is nil, the caller
@@ -117,12 +73,28 @@ func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Rout
 	return Router{driver: r.driver, outer: &route}, savepoint, nil
 }
 
+// Bypass returns the [Bypass] of a transaction that a handler's goroutine has begun on the pool, or nil. r must be a
+// result of [Router.Begin].
+func (r Router) Bypass() *Bypass { return bypassOf(*r.outer) }
+
 // Scope is serialised access to a handler's transaction, or to a savepoint in it.
 type Scope struct{ scope *session.Scope }
 
 // Exec calls send, which runs query, when the connection is free.
 func (s *Scope) Exec(ctx context.Context, query string, send func() error) error {
 	return s.scope.Exec(ctx, sqltext.Cached(query), send)
+}
+
+// Query calls send, which runs query and opens result, when the connection is free.
+func (s *Scope) Query(
+	ctx context.Context, query string, result Result, send func(context.Context) error,
+) (Cursor, error) {
+	cursor, err := s.scope.Query(ctx, sqltext.Cached(query), nil, result, send)
+	if err != nil {
+		return nil, err
+	}
+
+	return cursor, nil
 }
 
 // Result is the result of a query. Both methods free the connection, and return the query's error.
@@ -137,18 +109,6 @@ type Result interface {
 type Cursor interface {
 	// Read calls read with exclusive use of the result. read reports whether the result has freed the connection.
 	Read(read func() (done bool, err error)) error
-}
-
-// Query calls send, which runs query and opens result, when the connection is free.
-func (s *Scope) Query(
-	ctx context.Context, query string, result Result, send func(context.Context) error,
-) (Cursor, error) {
-	cursor, err := s.scope.Query(ctx, sqltext.Cached(query), nil, result, send)
-	if err != nil {
-		return nil, err
-	}
-
-	return cursor, nil
 }
 
 // Locked calls fn with exclusive use of the connection. fn must not send anything.
@@ -166,3 +126,43 @@ func (s *Scope) Commit() error { return s.scope.Commit() }
 
 // Rollback undoes the writes of a savepoint.
 func (s *Scope) Rollback() error { return s.scope.Rollback() }
+
+// ErrRolledBack is the result of [Scope.Commit] after a failed statement has aborted the savepoint.
+var ErrRolledBack = session.ErrRolledBack
+
+// Bypass keeps a statement that a handler sends to the pool from waiting for that handler.
+type Bypass struct{ statement *bypass.Statement }
+
+func bypassOf(route join.Route) *Bypass {
+	if route.Bypass == nil {
+		return nil
+	}
+
+	return &Bypass{route.Bypass}
+}
+
+// BorrowFrom calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding
+// the whole pool. isExhausted reports whether all connections have stayed in use since its previous call. The caller
+// calls giveBack when it has returned the connection.
+func (b *Bypass) BorrowFrom(
+	ctx context.Context, size int, isExhausted func() bool, connect func(ctx context.Context) error,
+) (giveBack func(), err error) {
+	return b.statement.Borrow(ctx, bypass.Pool{Size: size, Connect: connect, IsExhausted: isExhausted})
+}
+
+// Borrow calls [Bypass.BorrowFrom] without isExhausted. It serves the modules that do not observe their pool.
+func (b *Bypass) Borrow(
+	ctx context.Context, size int, connect func(ctx context.Context) error,
+) (giveBack func(), err error) {
+	return b.BorrowFrom(ctx, size, nil, connect)
+}
+
+// Watch calls send, which runs the statement in the server process pid. It cancels the statement if the statement waits
+// for the handler's locks.
+func (b *Bypass) Watch(pid int64, send func() error) error { return b.statement.Watch(pid, send) }
+
+// IsPlainRead reports whether a statement only reads. In doubt it returns false.
+func IsPlainRead(query string) bool { return sqltext.IsPlainRead(query) }
+
+// OutermostInTx is the name of the savepoint of an inbox.InTx that is not inside another savepoint.
+const OutermostInTx = session.InTxPrefix + "1"

@@ -7,23 +7,6 @@ import (
 	"time"
 )
 
-// Applicant describes a transaction in which user code is to run.
-type Applicant struct {
-	Context  context.Context // the message's context; its end limits the wait
-	ShardKey ShardKey
-	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
-}
-
-// Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
-type Admission struct {
-	db       *DB
-	counted  bool        // the gate counts this handler, and must be told when it leaves
-	deadline time.Time   // when the applicant's timeout expires, or zero
-	expiry   *time.Timer // ends the admission at the deadline, or nil
-}
-
-var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", errNoTransaction)
-
 // Admit waits until other handlers leave room for a transaction. In a pool of [SmallestSharedPool] or more, that
 // includes a free connection. It does not wait if isNested reports that the caller runs inside another handler.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
@@ -48,6 +31,23 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 
 	return admission, nil
 }
+
+// Applicant describes a transaction in which user code is to run.
+type Applicant struct {
+	Context  context.Context // the message's context; its end limits the wait
+	ShardKey ShardKey
+	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
+}
+
+// Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
+type Admission struct {
+	db       *DB
+	counted  bool        // the gate counts this handler, and must be told when it leaves
+	deadline time.Time   // when the applicant's timeout expires, or zero
+	expiry   *time.Timer // ends the admission at the deadline, or nil
+}
+
+var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", errNoTransaction)
 
 // termsFor returns the conditions of an applicant's wait at the gate. Handlers normally skip the gate if the pool is
 // smaller than [SmallestSharedPool]. A transaction with a timeout queues there even then, because a wait inside
@@ -157,4 +157,11 @@ func (a Admission) leave() {
 	default:
 		a.db.gate.leave(a.db.Pool.DB)
 	}
+}
+
+// AdmitFewerHandlers is called when the pool has no free connection left. For the duration of Timing.Idle, it limits
+// the handlers that hold a connection to one fewer than their current number. It reports false if at most one handler
+// holds a connection, which the gate always allows, or if the pool is too small to be shared.
+func (db *DB) AdmitFewerHandlers() bool {
+	return db.Pool.Stats().MaxOpenConnections >= SmallestSharedPool && db.gate.lowerLimit(db.Timing.Idle)
 }

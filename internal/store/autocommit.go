@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"time"
 )
@@ -77,30 +76,4 @@ func (tx *Tx) RequireAtomic() error {
 	}
 
 	return nil
-}
-
-// execText sends a statement that is not prepared for the pool.
-func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
-	if !tx.autocommits() {
-		return tx.SQL.ExecContext(ctx, statement, args...)
-	}
-
-	// A driver may send an unnamed statement and its arguments in two requests. Outside a transaction, a pooler may
-	// pass them to different connections of the server. So prepare a named statement, of which the pooler keeps track.
-	stmt, err := tx.Conn.PrepareContext(ctx, statement)
-	if err != nil {
-		return nil, err
-	}
-	defer stmt.Close()
-
-	return stmt.ExecContext(ctx, args...)
-}
-
-// queryText sends a query that is not prepared for the pool.
-func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
-	if tx.autocommits() {
-		return tx.Conn.QueryContext(ctx, statement, args...)
-	}
-
-	return tx.SQL.QueryContext(ctx, statement, args...)
 }

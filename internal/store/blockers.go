@@ -3,19 +3,9 @@ package store
 import (
 	"context"
 	"database/sql"
+	"slices"
+	"strings"
 	"time"
-)
-
-// Blocker says whether a statement on another connection waits for a lock of the handler's transaction, or for another
-// lock.
-type Blocker uint8
-
-// The blockers of a statement.
-const (
-	NoBlocker      Blocker = iota
-	OwnBlocker             // the transaction, directly or through other waiting transactions
-	OtherBlocker           // only other transactions
-	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see who holds it
 )
 
 // LockInspector is a dialect whose server tells who waits for whom. A "backend" is a connection as the server sees it,
@@ -33,6 +23,41 @@ type LockInspector interface {
 	// CancelStatement ends the running statement of a backend. Closing its connection would not do: the server could
 	// still run and commit the statement once it gets the lock.
 	CancelStatement(ctx context.Context, conn IdleConn, backend int64) error
+}
+
+// Blocker says whether a statement on another connection waits for a lock of the handler's transaction, or for another
+// lock.
+type Blocker uint8
+
+// The blockers of a statement.
+const (
+	NoBlocker      Blocker = iota
+	OwnBlocker             // the transaction, directly or through other waiting transactions
+	OtherBlocker           // only other transactions
+	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see who holds it
+)
+
+// BlocksStatement reports whether a statement of the service waits for a lock of the transaction. The inbox's own
+// statements do not count, such as the claim of a duplicate: no handler waits for them. If in doubt, the result is
+// false.
+func (c IdleConn) BlocksStatement(ctx context.Context, minWait time.Duration) bool {
+	db := c.Tx.db
+
+	inspector, ok := db.Engine.(LockInspector)
+	if !ok {
+		return false
+	}
+
+	waiters, _ := inspector.FindWaiters(ctx, c, minWait) // a server that does not tell shows no waiter
+
+	return slices.ContainsFunc(waiters, func(statement string) bool { return !db.Tables.areNamedIn(statement) })
+}
+
+// areNamedIn reports whether a statement has the quoted name of one of the tables, as the inbox's own statements do.
+func (t Tables) areNamedIn(statement string) bool {
+	statement = strings.ReplaceAll(statement, "`", `"`)
+
+	return slices.ContainsFunc(t.All(), func(name string) bool { return strings.Contains(statement, Quote(name)) })
 }
 
 // WaitLimiter is a dialect with one writer, in which every other write waits for a handler's transaction.

@@ -27,84 +27,14 @@ type Driver struct {
 	Weakness string
 }
 
-// PackageOf returns the import path of the package that declares a value's type. Engines recognise drivers by it, so
-// that the module depends on no driver.
-func PackageOf(v any) string {
-	t := reflect.TypeOf(v)
-	if t == nil {
-		return ""
+// CheckDriver returns which guarantees are weaker with the pool's driver, or "" if none are.
+func (db *DB) CheckDriver(ctx context.Context) (weakness string, err error) {
+	// An empty transaction makes sure that detectDriver has run.
+	if err := db.Read(ctx, func(*Tx) error { return nil }); err != nil {
+		return "", err
 	}
 
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-
-	return t.PkgPath()
-}
-
-// maxWrappers ends the search if wrappers form a cycle.
-const maxWrappers = 8
-
-// inboxtestPackage injects faults into calls of its connection's Raw method, so the inbox must not call that method.
-const inboxtestPackage = "github.com/watermill-inbox/inbox/inboxtest"
-
-// unwrapConn returns the connection of a known driver inside tracing and logging wrappers, or conn if there is none.
-func (db *DB) unwrapConn(conn any) any {
-	inner := conn
-
-	for depth := 0; inner != nil && depth < maxWrappers; depth++ {
-		if db.Engine.DescribeDriver(inner).Known {
-			return inner
-		}
-
-		inner = innerConn(inner)
-	}
-
-	return conn
-}
-
-// innerConn returns the connection that a wrapper wraps, or nil. database/sql has no interface for this, so wrappers
-// have a method by convention, or an exported or embedded field.
-func innerConn(wrapper any) driver.Conn {
-	switch w := wrapper.(type) {
-	case interface{ Unwrap() driver.Conn }:
-		return w.Unwrap()
-	case interface{ Raw() driver.Conn }:
-		if PackageOf(w) != inboxtestPackage {
-			return w.Raw()
-		}
-	}
-
-	v := reflect.Indirect(reflect.ValueOf(wrapper))
-	if v.Kind() != reflect.Struct {
-		return nil
-	}
-
-	for i := range v.NumField() {
-		if field := v.Field(i); field.CanInterface() && field.Type().Implements(reflect.TypeFor[driver.Conn]()) {
-			inner, _ := field.Interface().(driver.Conn)
-
-			return inner
-		}
-	}
-
-	return nil
-}
-
-// onDriverConn calls fn with the unwrapped connection.
-func (db *DB) onDriverConn(conn *sqlx.Conn, fn func(driverConn any) error) error {
-	return onConn(conn, func(driverConn any) error { return fn(db.unwrapConn(driverConn)) })
-}
-
-// IsWrapped reports whether a wrapper, such as a tracing library, is around the driver's connection.
-func (tx *Tx) IsWrapped() (wrapped bool) {
-	_ = onConn(tx.Conn, func(driverConn any) error { // if the connection is closed, the next statement says so
-		wrapped = !tx.db.Engine.DescribeDriver(driverConn).Known
-
-		return nil
-	})
-
-	return wrapped
+	return db.driver.Load().Weakness, nil
 }
 
 // detectDriver finds out which driver the pool uses, and warns once if the driver or its version is unknown.
@@ -142,51 +72,82 @@ func (db *DB) warnOfDriverVersion(weakness string) {
 	db.Settings.Advice.WarnAlways(advice.UnknownDriverVersion, errors.New(weakness), db.logFields())
 }
 
-// checkErrorCode warns once if the code of a server's error cannot be read. The driver's error type is not known until
-// an error occurs, so this check cannot be part of detectDriver.
-func (db *DB) checkErrorCode(err error) {
-	// FindCode serves only to visit each error in the tree: the function always returns 0, so the search goes on.
-	FindCode(err, func(err error) uint64 {
-		if !db.Engine.LacksCode(err) {
-			return 0
-		}
+// PackageOf returns the import path of the package that declares a value's type. Engines recognise drivers by it, so
+// that the module depends on no driver.
+func PackageOf(v any) string {
+	t := reflect.TypeOf(v)
+	if t == nil {
+		return ""
+	}
 
-		warned := db.lacksCodes.Swap(true)
-		if !warned {
-			db.warnOfDriverVersion(fmt.Sprintf("errors of type %T have no code that the inbox can read, "+
-				"so duplicates, conflicts and outages are taken for ordinary failures", err))
-		}
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
 
-		return 0
+	return t.PkgPath()
+}
+
+// onDriverConn calls fn with the unwrapped connection.
+func (db *DB) onDriverConn(conn *sqlx.Conn, fn func(driverConn any) error) error {
+	return onConn(conn, func(driverConn any) error { return fn(db.unwrapConn(driverConn)) })
+}
+
+// IsWrapped reports whether a wrapper, such as a tracing library, is around the driver's connection.
+func (tx *Tx) IsWrapped() (wrapped bool) {
+	_ = onConn(tx.Conn, func(driverConn any) error { // if the connection is closed, the next statement says so
+		wrapped = !tx.db.Engine.DescribeDriver(driverConn).Known
+
+		return nil
 	})
+
+	return wrapped
 }
 
-// CheckDriver returns which guarantees are weaker with the pool's driver, or "" if none are.
-func (db *DB) CheckDriver(ctx context.Context) (weakness string, err error) {
-	// An empty transaction makes sure that detectDriver has run.
-	if err := db.Read(ctx, func(*Tx) error { return nil }); err != nil {
-		return "", err
+// unwrapConn returns the connection of a known driver inside tracing and logging wrappers, or conn if there is none.
+func (db *DB) unwrapConn(conn any) any {
+	inner := conn
+
+	for depth := 0; inner != nil && depth < maxWrappers; depth++ {
+		if db.Engine.DescribeDriver(inner).Known {
+			return inner
+		}
+
+		inner = innerConn(inner)
 	}
 
-	return db.driver.Load().Weakness, nil
+	return conn
 }
 
-// FindCode returns the first code other than 0 in an error's tree. codeOf reads the code of a single error.
-func FindCode(err error, codeOf func(error) uint64) uint64 {
-	if code := codeOf(err); code != 0 {
-		return code
-	}
+// maxWrappers ends the search if wrappers form a cycle.
+const maxWrappers = 8
 
-	switch err := err.(type) { //nolint:errorlint // errors.As would need the driver's type
-	case interface{ Unwrap() error }:
-		return FindCode(err.Unwrap(), codeOf)
-	case interface{ Unwrap() []error }:
-		for _, err := range err.Unwrap() {
-			if code := FindCode(err, codeOf); code != 0 {
-				return code
-			}
+// innerConn returns the connection that a wrapper wraps, or nil. database/sql has no interface for this, so wrappers
+// have a method by convention, or an exported or embedded field.
+func innerConn(wrapper any) driver.Conn {
+	switch w := wrapper.(type) {
+	case interface{ Unwrap() driver.Conn }:
+		return w.Unwrap()
+	case interface{ Raw() driver.Conn }:
+		if PackageOf(w) != inboxtestPackage {
+			return w.Raw()
 		}
 	}
 
-	return 0
+	v := reflect.Indirect(reflect.ValueOf(wrapper))
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+
+	for i := range v.NumField() {
+		if field := v.Field(i); field.CanInterface() && field.Type().Implements(reflect.TypeFor[driver.Conn]()) {
+			inner, _ := field.Interface().(driver.Conn)
+
+			return inner
+		}
+	}
+
+	return nil
 }
+
+// inboxtestPackage injects faults into calls of its connection's Raw method, so the inbox must not call that method.
+const inboxtestPackage = "github.com/watermill-inbox/inbox/inboxtest"

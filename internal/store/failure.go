@@ -12,54 +12,6 @@ import (
 	"github.com/sony/gobreaker"
 )
 
-// Origin says whose code may have caused a failure.
-type Origin uint8
-
-// The origins of a failure.
-const (
-	FromInbox   Origin = iota // no user code has run
-	FromHandler               // user code has run, or the handler's deadline has passed
-)
-
-// health is the result of the inbox's write probe.
-type health uint8
-
-const (
-	notProbed   health = iota
-	healthy            // every probe since the work began has succeeded
-	unavailable        // a probe has failed since the work began
-)
-
-// evidence has the facts that decide whether the message or the database is responsible for a failure.
-type evidence struct {
-	origin  Origin
-	meaning Meaning // the class of the error's code
-	probe   health
-	reruns  int // how often the handler was already repeated after its connection broke
-
-	ownStatement  bool // the error comes from the inbox's own statement or commit
-	broken        bool // the inbox's own connection broke
-	noTransaction bool // the inbox could not begin a transaction
-	network       bool // the error comes from a network connection, not necessarily the inbox's
-	timedOut      bool
-	breakerOpen   bool // a circuit breaker refused a call
-	noDeadLetters bool // a failed message is not stored but nacked, and the broker may drop it
-}
-
-// verdict is the response to a failure.
-type verdict uint8
-
-const (
-	countAttempt  verdict = iota // return the error, and count the attempt: the message is responsible
-	excuseAttempt                // return the error, but do not count the attempt
-	probeFirst                   // probe the database, then classify again
-	holdMessage                  // repeat the work without an ack or nack
-)
-
-// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes
-// the server would crash it again and again.
-const maxReruns = 3
-
 // classify decides how to respond to a failure. Only the inbox's own connection, statements and probe can establish an
 // outage. A handler's error may come from a foreign table or another database, so its code is only a reason to probe.
 func classify(e evidence) verdict {
@@ -98,6 +50,75 @@ func classify(e evidence) verdict {
 	}
 }
 
+// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes
+// the server would crash it again and again.
+const maxReruns = 3
+
+// verdict is the response to a failure.
+type verdict uint8
+
+const (
+	countAttempt  verdict = iota // return the error, and count the attempt: the message is responsible
+	excuseAttempt                // return the error, but do not count the attempt
+	probeFirst                   // probe the database, then classify again
+	holdMessage                  // repeat the work without an ack or nack
+)
+
+// evidence has the facts that decide whether the message or the database is responsible for a failure.
+type evidence struct {
+	origin  Origin
+	meaning Meaning // the class of the error's code
+	probe   health
+	reruns  int // how often the handler was already repeated after its connection broke
+
+	ownStatement  bool // the error comes from the inbox's own statement or commit
+	broken        bool // the inbox's own connection broke
+	noTransaction bool // the inbox could not begin a transaction
+	network       bool // the error comes from a network connection, not necessarily the inbox's
+	timedOut      bool
+	breakerOpen   bool // a circuit breaker refused a call
+	noDeadLetters bool // a failed message is not stored but nacked, and the broker may drop it
+}
+
+// Origin says whose code may have caused a failure.
+type Origin uint8
+
+// The origins of a failure.
+const (
+	FromInbox   Origin = iota // no user code has run
+	FromHandler               // user code has run, or the handler's deadline has passed
+)
+
+// health is the result of the inbox's write probe.
+type health uint8
+
+const (
+	notProbed   health = iota
+	healthy            // every probe since the work began has succeeded
+	unavailable        // a probe has failed since the work began
+)
+
+// gatherEvidence returns the evidence that is available without a probe.
+func (db *DB) gatherEvidence(f Failure) evidence {
+	isAny := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.Err, target) })
+	}
+
+	connectionEnded := isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF)
+
+	return evidence{
+		origin:        f.Origin,
+		meaning:       db.Engine.ClassifyError(f.Err),
+		ownStatement:  errors.As(f.Err, new(statementError)),
+		broken:        f.Broken,
+		noTransaction: isAny(errNoTransaction),
+		network:       connectionEnded || errors.As(f.Err, new(net.Error)),
+		timedOut:      isAny(context.DeadlineExceeded),
+		breakerOpen:   IsBreakerOpen(f.Err),
+		noDeadLetters: f.NoDeadLetters,
+	}
+}
+
 // Failure wraps the error of a transaction with facts that the error does not contain.
 type Failure struct {
 	Err           error
@@ -126,25 +147,4 @@ func IsExcused(err error) bool { return errors.As(err, new(excusedError)) }
 // IsBreakerOpen reports whether Watermill's circuit breaker has refused a call.
 func IsBreakerOpen(err error) bool {
 	return errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests)
-}
-
-// gatherEvidence returns the evidence that is available without a probe.
-func (db *DB) gatherEvidence(f Failure) evidence {
-	isAny := func(targets ...error) bool {
-		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.Err, target) })
-	}
-
-	connectionEnded := isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF)
-
-	return evidence{
-		origin:        f.Origin,
-		meaning:       db.Engine.ClassifyError(f.Err),
-		ownStatement:  errors.As(f.Err, new(statementError)),
-		broken:        f.Broken,
-		noTransaction: isAny(errNoTransaction),
-		network:       connectionEnded || errors.As(f.Err, new(net.Error)),
-		timedOut:      isAny(context.DeadlineExceeded),
-		breakerOpen:   IsBreakerOpen(f.Err),
-		noDeadLetters: f.NoDeadLetters,
-	}
 }

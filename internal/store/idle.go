@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -9,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"sync"
 )
 
 // The inbox uses a handler's connection between the handler's statements, to ping the server and to inspect locks. A
@@ -19,42 +17,6 @@ import (
 // pgx tells whether a result is open. lib/pq does not notice the results of prepared statements, and
 // go-sql-driver/mysql notices a result only while a part of it is buffered. So the inbox leaves their exposed
 // connections alone.
-
-// IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for
-// the transaction's end after a driver.ErrBadConn.
-type IdleConn struct {
-	Tx *Tx // the handler's transaction; it tells the kind of server, and must not be used for statements
-
-	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
-	// runs Tx, or unknownBackend (-1).
-	TxBackend int64
-
-	driverConn any
-}
-
-// unknownBackend is the [IdleConn].TxBackend of a transaction whose id on the server is unknown.
-const unknownBackend = -1
-
-// IdleLimiter is a dialect whose server can end a transaction for being idle.
-type IdleLimiter interface {
-	// Ping restarts the idle limit.
-	Ping(ctx context.Context, conn IdleConn) error
-	// LiftIdleLimit lets the transaction be idle for any time. It precedes the claim.
-	LiftIdleLimit(ctx context.Context, tx *Tx) error
-}
-
-// busyReporter is a dialect with a driver that tells whether a result is open. For its other drivers, known is false.
-type busyReporter interface {
-	IsBusy(driverConn any) (busy, known bool)
-}
-
-func (db *DB) isBusy(driverConn any) (busy, known bool) {
-	if reporter, ok := db.Engine.(busyReporter); ok {
-		return reporter.IsBusy(driverConn)
-	}
-
-	return false, false
-}
 
 // IfIdle calls fn with exclusive use of the connection, unless a result may be open. It reports whether it has called
 // fn. IfIdle is safe for concurrent use with the handler: isExposed is called while no statement can start.
@@ -74,78 +36,37 @@ func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool
 	return called
 }
 
-// backendIDs maps a driver's connection to its id on the server. It has only connections that have had an exposed
-// transaction.
-type backendIDs struct {
-	mu  sync.Mutex
-	ids map[any]int64
+// busyReporter is a dialect with a driver that tells whether a result is open. For its other drivers, known is false.
+type busyReporter interface {
+	IsBusy(driverConn any) (busy, known bool)
 }
 
-func (b *backendIDs) get(driverConn any) (id int64, ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	id, ok = b.ids[driverConn]
-
-	return id, ok
-}
-
-// put adds an id. The pool does not tell when it closes a connection, so put starts afresh when most ids are outdated.
-func (b *backendIDs) put(driverConn any, id int64, openConns int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	if b.ids == nil || len(b.ids) > 2*openConns+16 {
-		b.ids = make(map[any]int64)
+func (db *DB) isBusy(driverConn any) (busy, known bool) {
+	if reporter, ok := db.Engine.(busyReporter); ok {
+		return reporter.IsBusy(driverConn)
 	}
 
-	b.ids[driverConn] = id
+	return false, false
 }
 
-// NeedsBackendID reports whether the locks of an exposed transaction can only be inspected from another connection,
-// which needs the server's id of the transaction's connection. It is false for unknown drivers, because their
-// connections may not be valid keys of the map in backendIDs.
-func (tx *Tx) NeedsBackendID() bool {
-	_, inspects := tx.db.Engine.(LockInspector)
-	d := tx.db.driver.Load()
-
-	return inspects && d.Known && !d.ReportsResults
+// IdleLimiter is a dialect whose server can end a transaction for being idle.
+type IdleLimiter interface {
+	// Ping restarts the idle limit.
+	Ping(ctx context.Context, conn IdleConn) error
+	// LiftIdleLimit lets the transaction be idle for any time. It precedes the claim.
+	LiftIdleLimit(ctx context.Context, tx *Tx) error
 }
 
-// LearnBackendID finds the server's id of the connection, which [Tx.OnOtherConn] needs. Call it only if
-// [Tx.NeedsBackendID] is true. It costs one round trip in the life of a connection.
-func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
-	backends := StateOf[backendIDs](tx.db)
+// IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for
+// the transaction's end after a driver.ErrBadConn.
+type IdleConn struct {
+	Tx *Tx // the handler's transaction; it tells the kind of server, and must not be used for statements
 
-	if id, ok := backends.get(conn.driverConn); ok {
-		tx.backendID.Store(id)
+	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
+	// runs Tx, or unknownBackend (-1).
+	TxBackend int64
 
-		return
-	}
-
-	id, err := tx.db.Engine.(LockInspector).OwnBackendID(ctx, conn)
-	if err != nil {
-		return
-	}
-
-	tx.backendID.Store(id)
-	backends.put(conn.driverConn, id, tx.db.Pool.Stats().OpenConnections)
-}
-
-// OnOtherConn calls fn with another connection of the pool, from which fn can inspect the transaction's locks. ctx
-// limits the wait for that connection.
-func (tx *Tx) OnOtherConn(ctx context.Context, fn func(conn IdleConn)) error {
-	conn, err := tx.db.connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-
-	return tx.db.onDriverConn(conn, func(driverConn any) error {
-		fn(IdleConn{Tx: tx, TxBackend: cmp.Or(tx.backendID.Load(), unknownBackend), driverConn: driverConn})
-
-		return nil
-	})
+	driverConn any
 }
 
 // DriverPackage returns the import path of the connection's driver.

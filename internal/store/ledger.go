@@ -1,10 +1,9 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
-	"hash/crc32"
+	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -62,15 +61,19 @@ type Ledger interface {
 	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
 }
 
-// Token is the fencing token of a leased message. Every write to the message needs a valid token. A token is valid as
-// long as the message's row has this owner and lease number.
-type Token struct {
-	Key, Owner identity.Key
-	Number     int64
-}
+// MarkProcessed claims events in one of the inbox's own transactions, and returns the keys of the new events. The list
+// may be in any order, and may contain an event twice.
+func (tx *Tx) MarkProcessed(ctx context.Context, events []Event) (Keys, error) {
+	if len(events) == 0 {
+		return Keys{}, nil
+	}
 
-// Keys is a set of keys.
-type Keys map[identity.Key]bool
+	events = slices.SortedFunc(slices.Values(events), CompareKeys)
+	events = slices.CompactFunc(events, func(a, b Event) bool { return a.Key == b.Key })
+	tx.Batch = true
+
+	return tx.db.Ledger.ClaimBatch(ctx, tx, events)
+}
 
 // Event is an event with the values that the ledger needs.
 type Event struct {
@@ -86,6 +89,27 @@ type Event struct {
 // HasOrderingKey reports whether Claim has to test the event's ordering key.
 func (e Event) HasOrderingKey() bool { return e.UnlessHeld != 0 }
 
+// SetShardKey puts the event and its former identity on the same shard.
+func (e *Event) SetShardKey(key ShardKey) {
+	e.ShardKey = key
+	if e.Former != nil {
+		e.Former.ShardKey = key
+	}
+}
+
+// CompareKeys orders events by key.
+func CompareKeys(a, b Event) int { return a.Key.Compare(b.Key) }
+
+// Token is the fencing token of a leased message. Every write to the message needs a valid token. A token is valid as
+// long as the message's row has this owner and lease number.
+type Token struct {
+	Key, Owner identity.Key
+	Number     int64
+}
+
+// Keys is a set of keys.
+type Keys map[identity.Key]bool
+
 // Record is an event's row in the ledger. It is zero if the event is not on record.
 type Record struct {
 	Known       bool // the event is on record
@@ -97,15 +121,14 @@ type Record struct {
 // Records has the records of several events.
 type Records map[identity.Key]Record
 
-// ProcessedRecords runs a statement that returns the columns key, fingerprint and outputs of processed events.
-func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...any) (Records, error) {
-	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *Record) error {
-		r.Known = true
-		r.Processed = true
-
-		return rows.Scan(key, &r.Fingerprint, &r.Outputs)
-	}, statement, args...)
+// Sighting is the result of looking up an event that is on record.
+type Sighting struct {
+	Fingerprint Fingerprint
+	Matches     bool // the event meets the lookup's condition, such as being processed
 }
+
+// Sightings has an entry for each requested key that is on record.
+type Sightings map[identity.Key]Sighting
 
 // Step is the saved result of an external call, see inbox.Once. The inbox also keeps data of its own as steps, such as
 // a [Link].
@@ -116,43 +139,3 @@ type Step struct {
 
 // ScanStep reads the columns name and result.
 func ScanStep(rows *sql.Rows, s *Step) error { return rows.Scan(&s.Name, &s.Result) }
-
-// SetShardKey puts the event and its former identity on the same shard.
-func (e *Event) SetShardKey(key ShardKey) {
-	e.ShardKey = key
-	if e.Former != nil {
-		e.Former.ShardKey = key
-	}
-}
-
-// Fingerprint is a checksum of an event's payload. It distinguishes a duplicate from a different event with the same
-// id. 0 means unknown. Fingerprints are stored data: do not change how they are computed.
-type Fingerprint int32
-
-// castagnoli selects CRC-32C, which processors compute at many gigabytes per second. A checksum is enough, because
-// deduplication does not depend on fingerprints.
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// FingerprintOf returns the fingerprint of a payload, which is never 0.
-func FingerprintOf(payload []byte) Fingerprint {
-	return Fingerprint(cmp.Or(crc32.Checksum(payload, castagnoli), 1))
-}
-
-// Differs reports whether both fingerprints are known and not equal.
-func (f Fingerprint) Differs(other Fingerprint) bool { return f != 0 && other != 0 && f != other }
-
-// Sighting is the result of looking up an event that is on record.
-type Sighting struct {
-	Fingerprint Fingerprint
-	Matches     bool // the event meets the lookup's condition, such as being processed
-}
-
-// Sightings has an entry for each requested key that is on record.
-type Sightings map[identity.Key]Sighting
-
-// Sightings runs a statement that returns the columns key, fingerprint and a condition.
-func (tx *Tx) Sightings(ctx context.Context, statement string, args ...any) (Sightings, error) {
-	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, s *Sighting) error {
-		return rows.Scan(key, &s.Fingerprint, &s.Matches)
-	}, statement, args...)
-}

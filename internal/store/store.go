@@ -20,12 +20,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"io"
-	"strings"
 	"time"
-
-	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Engine implements the inbox's operations for one kind of database, and has no state. Its statements name the inbox's
@@ -121,17 +117,6 @@ const (
 	Misconfigured         // a setting that [Diagnostics] reports makes the server refuse the statement
 )
 
-// IsStandard reports whether an isolation level is in the SQL standard, or is the database's default.
-func IsStandard(level sql.IsolationLevel) bool {
-	switch level {
-	case sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted,
-		sql.LevelRepeatableRead, sql.LevelSerializable:
-		return true
-	default:
-		return false
-	}
-}
-
 // Errors that the root package exports.
 var (
 	ErrInFlight    = errors.New("event is in flight elsewhere")
@@ -139,6 +124,14 @@ var (
 		"call Inbox.Migrate, or apply the SQL that inbox.Schema returns")
 	ErrLeaseLost = errors.New("lease on the stored message was lost")
 )
+
+// SchemaError is an ErrNotMigrated with specific advice.
+type SchemaError string
+
+func (e SchemaError) Error() string { return string(e) }
+
+// Unwrap returns [ErrNotMigrated].
+func (SchemaError) Unwrap() error { return ErrNotMigrated }
 
 // Time is a time on the database's clock, in microseconds since 1970.
 type Time int64
@@ -163,65 +156,4 @@ func (t *Time) Scan(src any) error {
 	*t = Time(n.Int64)
 
 	return err
-}
-
-// SchemaError is an ErrNotMigrated with specific advice.
-type SchemaError string
-
-func (e SchemaError) Error() string { return string(e) }
-
-// Unwrap returns [ErrNotMigrated].
-func (SchemaError) Unwrap() error { return ErrNotMigrated }
-
-// ParseIsolation returns the isolation level that a server calls name, such as "read committed" or "READ-COMMITTED".
-func ParseIsolation(name string) (sql.IsolationLevel, error) {
-	for level := sql.LevelReadUncommitted; level <= sql.LevelSerializable; level++ {
-		if strings.EqualFold(level.String(), strings.ReplaceAll(name, "-", " ")) {
-			return level, nil
-		}
-	}
-
-	return sql.LevelDefault, fmt.Errorf("unknown isolation level %q", name)
-}
-
-// CommitDetector is implemented by engines on which a handler's statement can commit the transaction, including the
-// claim.
-type CommitDetector interface {
-	// EnsureStamp sets tx.Stamp, which identifies the transaction, before a handler sends a statement that may commit.
-	EnsureStamp(ctx context.Context, tx *Tx) error
-	// MayHaveEnded reports, without a round trip, whether a statement that the inbox has not seen may have ended tx.
-	MayHaveEnded(tx *Tx) bool
-	// IsClaimedBy reports whether the transaction with this stamp has committed an event's claim. On PostgreSQL, the
-	// stamp may be empty because EnsureStamp has not run, and then matches any transaction. MySQL stamps every claim,
-	// and compares the stamps exactly.
-	IsClaimedBy(ctx context.Context, tx *Tx, stamp string, key identity.Key) (bool, error)
-}
-
-// Diagnostics are the read-only queries of package doctor.
-type Diagnostics interface {
-	// DurabilityQueries find the settings under which a crash or a rollback breaks a guarantee. Each query is named
-	// after its setting.
-	DurabilityQueries() []RiskQuery
-	// OverdueMessages returns the first message of each queue without a running lease, if that message has been due for
-	// longer than age.
-	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
-}
-
-// OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.
-type OutboxDiagnostics interface {
-	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
-	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
-}
-
-// RiskQuery is a query that detects a risk, with the texts that describe the risk.
-type RiskQuery struct {
-	Name    string
-	Query   string // returns a text for each offending value or table
-	Problem string // a format whose %s is replaced by the query's results
-	Fix     string
-}
-
-// SchemaRisk is a dangerous setting of the tables.
-type SchemaRisk struct {
-	Name, Problem, Fix string
 }

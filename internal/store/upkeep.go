@@ -44,31 +44,6 @@ type Upkeep interface {
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
 
-// Partitioner is an engine that can keep the ledger in partitions. Work is done in several transactions, each of which
-// leaves a consistent state, so that another process can continue. The argument run executes one such transaction, and
-// repeats it after a lock timeout.
-type Partitioner interface {
-	// Partitions returns the ledger's partitions ordered by key, with the default partition last. The result is empty
-	// if the ledger is not partitioned.
-	Partitions(ctx context.Context, tx *Tx) ([]Partition, error)
-	// Describe reports whether p has unprocessed events, and when an event in p was last processed. all is the result
-	// of Partitions.
-	Describe(ctx context.Context, tx *Tx, p Partition, all []Partition) (unprocessed bool, newest Time, err error)
-	// Attach converts an unpartitioned ledger: its table becomes the default partition.
-	Attach(ctx context.Context, run Run) error
-	// MakePartitions creates a partition for each of the sorted ranges. It skips a range that already has a partition,
-	// or has events in the default partition. Until it is done, events of a range without a partition may be refused.
-	MakePartitions(ctx context.Context, run Run, ranges []Range) error
-	// EmptyPartition deletes all events of a partition at once, and then their outputs, if all events were processed
-	// before the cutoff. From then on, a redelivered event counts as new.
-	EmptyPartition(ctx context.Context, run Run, p Partition, before Time) (emptied bool, err error)
-	// DropPartition drops a partition if it is empty.
-	DropPartition(ctx context.Context, run Run, p Partition) error
-}
-
-// Run runs a transaction within limits.
-type Run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error
-
 // Duty tells when a duty of the upkeep last succeeded and last failed; 0: never.
 type Duty struct {
 	Name              string
@@ -99,22 +74,3 @@ type Position struct {
 
 // ScanPosition reads the columns time, seq and key.
 func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &p.Seq, &p.Key) }
-
-// NoteStatements keep named texts in the upkeep table. A note's name is in the column duty, and its text in last_error.
-// As with a pause, the value of the column owner hides the row from the list of duties.
-type NoteStatements interface {
-	// WriteNotes creates or replaces notes with distinct names, in one statement.
-	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error
-	// LockNote creates or locks a note, and keeps its text. It waits for the transaction's lock timeout, or for a
-	// second on MySQL.
-	LockNote(ctx context.Context, tx *Tx, name string) error
-	// Notes returns the notes whose names begin with prefix, which must not contain LIKE wildcards.
-	Notes(ctx context.Context, tx *Tx, prefix string) ([]Note, error)
-	DeleteNotes(ctx context.Context, tx *Tx, names []string) error
-}
-
-// Note has a name of up to 300 characters, and a text of up to 2,000.
-type Note struct{ Name, Text string }
-
-// ScanNote reads the columns name and text.
-func ScanNote(rows *sql.Rows, n *Note) error { return rows.Scan(&n.Name, &n.Text) }

@@ -11,14 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// The metadata keys of Watermill's PoisonQueue, whose package the core does not depend on.
-const (
-	PoisonReasonKey     = "reason_poisoned"
-	PoisonTopicKey      = "topic_poisoned"
-	PoisonHandlerKey    = "handler_poisoned"
-	PoisonSubscriberKey = "subscriber_poisoned"
-)
-
 // Context returns a context with the values that a router sets for its handlers, such as the subscribed topic.
 // Messages are stored before they reach a router, but functions like those of WithEventID and WithSource must find the
 // same values as in the middleware, or the event would have another identity. Only Watermill's router can set these
@@ -66,28 +58,6 @@ var absentPublisher = sync.OnceValue(func() string {
 
 	return message.PublisherNameFromCtx(ctx)
 })
-
-// KeyOf returns the unexported context key that one of Watermill's functions reads, such as
-// message.PublishTopicFromCtx.
-func KeyOf(read func(context.Context) string) any {
-	probe := &keyProbe{Context: context.Background()}
-	read(probe)
-
-	return probe.key
-}
-
-// keyProbe is a context that remembers the key of the last lookup.
-type keyProbe struct {
-	context.Context
-
-	key any
-}
-
-func (p *keyProbe) Value(key any) any {
-	p.key = key
-
-	return nil
-}
 
 // oneMessage is a subscriber that delivers a single, empty message.
 type oneMessage struct{}

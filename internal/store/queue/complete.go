@@ -3,14 +3,27 @@ package queue
 import (
 	"context"
 	"maps"
-	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
+
+// Completion is the end of one lease.
+type Completion struct {
+	store.Token
+	OrderingKey store.OrderingKey
+	Seq         int64
+	Outcome     Outcome
+	Delay       time.Duration
+	Err         string
+	History     HistoryWrite // zero if there is nothing to record
+	Blocks      bool         // as a dead letter, the message blocks its ordering key
+	BlockedName string       // the printable ordering key that it blocks, or ""
+	Published   bool         // the event's outputs are published, so they can be deleted
+	Forgets     bool         // with Done: delete the event's record too, unless the event is processed
+	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
+}
 
 // Outcome is what happens to a leased message at the end of its lease.
 type Outcome string
@@ -33,22 +46,6 @@ const (
 // IsDead reports whether the message becomes a dead letter.
 func (o Outcome) IsDead() bool {
 	return o == Dead || o == Rejected || o == Exhausted || o == Undeliverable
-}
-
-// Completion is the end of one lease.
-type Completion struct {
-	store.Token
-	OrderingKey store.OrderingKey
-	Seq         int64
-	Outcome     Outcome
-	Delay       time.Duration
-	Err         string
-	History     HistoryWrite // zero if there is nothing to record
-	Blocks      bool         // as a dead letter, the message blocks its ordering key
-	BlockedName string       // the printable ordering key that it blocks, or ""
-	Published   bool         // the event's outputs are published, so they can be deleted
-	Forgets     bool         // with Done: delete the event's record too, unless the event is processed
-	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
 }
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
@@ -153,31 +150,6 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 	return owned, err
 }
 
-// yieldToRequeued takes the turn away from ordered messages that will be retried, because a predecessor may have been
-// requeued while they were leased. If there is no such predecessor, makeNextDue makes them due again, with the rest of
-// their delay.
-func (q *Queue) yieldToRequeued(
-	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
-) error {
-	var (
-		order  []store.OrderingKey
-		bounds []int64
-	)
-
-	for _, c := range completions {
-		if c.OrderingKey != 0 && released[c.Key] && (c.Outcome == Retry || c.Outcome == Postponed) {
-			order = append(order, c.OrderingKey)
-			bounds = append(bounds, c.Seq)
-		}
-	}
-
-	if len(order) == 0 {
-		return nil
-	}
-
-	return q.statements.MakeNotDue(ctx, tx, order, bounds)
-}
-
 // release ends the leases of messages that stay in the table, and returns the keys whose tokens were still valid.
 func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error) {
 	released, err := q.statements.Release(ctx, tx, completions)
@@ -217,75 +189,39 @@ func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Complet
 	return released, q.writeHistories(ctx, tx, histories)
 }
 
-// HistoryWrite adds records to the history at the end of a stored message. The payload stays on the server.
-type HistoryWrite struct {
-	Key     identity.Key
-	Keep    int    // bytes of the encoded message that remain before the records
-	Records []byte // see wire.AppendRecords
-}
-
-// NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The
-// zero message stands for a message that was not read.
-func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Record) HistoryWrite {
-	const wholeMessage = 1 << 30 // more than any message's size, so nothing is cut off
-
-	if len(stored.History)+len(records) <= wire.MaxRecords {
-		return HistoryWrite{Key: key, Keep: wholeMessage, Records: wire.AppendRecords(nil, records...)}
-	}
-
-	trimmed := wire.Trim(slices.Concat(stored.History, records))
-
-	return HistoryWrite{Key: key, Keep: stored.HistoryOffset, Records: wire.AppendRecords(nil, trimmed...)}
-}
-
-// maxHistoryBytes limits the records in one statement, for servers with a small packet size.
-const maxHistoryBytes = 128 << 10
-
-// writeHistories changes messages that the transaction has locked.
-func (q *Queue) writeHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error {
-	for len(writes) > 0 {
-		n := 0
-		for size := 0; n < len(writes) && size < maxHistoryBytes; n++ {
-			size += len(writes[n].Records)
-		}
-
-		if err := q.statements.WriteHistories(ctx, tx, writes[:n]); err != nil {
-			return err
-		}
-
-		writes = writes[n:]
-	}
-
-	return nil
-}
-
-// recordAction adds an operator's action to the history of messages that the transaction has locked.
-func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys, action wire.Record) error {
-	var writes []HistoryWrite
-	for key := range keys {
-		writes = append(writes, NewHistoryWrite(key, wire.Stored{}, action))
-	}
-
-	return q.writeHistories(ctx, tx, writes)
-}
-
-// FailureRecord returns a record of an error.
-func FailureRecord(kind wire.Kind, err error) wire.Record {
-	r := wire.NewRecord(kind)
-	r.Error = identity.LastError(err)
-	r.Stack = call.StackOf(err)
-
-	return r
-}
-
-// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter.
-// The tab keeps the name apart from the printable names of handlers' steps.
-const OrderingKeyStep = "\tordering key"
-
 func (q *Queue) keepBlockedName(ctx context.Context, tx *store.Tx, c Completion) error {
 	if c.BlockedName == "" {
 		return nil
 	}
 
 	return q.db.Ledger.KeepStep(ctx, tx, c.Key, OrderingKeyStep, []byte(c.BlockedName))
+}
+
+// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter.
+// The tab keeps the name apart from the printable names of handlers' steps.
+const OrderingKeyStep = "\tordering key"
+
+// yieldToRequeued takes the turn away from ordered messages that will be retried, because a predecessor may have been
+// requeued while they were leased. If there is no such predecessor, makeNextDue makes them due again, with the rest of
+// their delay.
+func (q *Queue) yieldToRequeued(
+	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
+) error {
+	var (
+		order  []store.OrderingKey
+		bounds []int64
+	)
+
+	for _, c := range completions {
+		if c.OrderingKey != 0 && released[c.Key] && (c.Outcome == Retry || c.Outcome == Postponed) {
+			order = append(order, c.OrderingKey)
+			bounds = append(bounds, c.Seq)
+		}
+	}
+
+	if len(order) == 0 {
+		return nil
+	}
+
+	return q.statements.MakeNotDue(ctx, tx, order, bounds)
 }

@@ -15,46 +15,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Arrival is a message to be stored.
-type Arrival struct {
-	store.Event
-	OrderingKey store.OrderingKey
-	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
-	Message     *message.Message
-	Lease       bool          // store it leased, if it is new and its ordering key is not held
-	Unclaimed   bool          // [store.Ledger.Unclaim] has left it unprocessed; Lease applies as if it were new
-	Delay       time.Duration // how long the message waits before it is due
-	Refused     error         // why it becomes a dead letter, if it is new
-	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
-	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
-
-	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
-	Recorded store.Fingerprint
-}
-
-// Result is the result of storing one Arrival.
-type Result uint8
-
-// The results of storing.
-const (
-	StoredBefore Result = iota // a duplicate
-	StoredDue                  // due for any worker
-	StoredLeased               // leased by the caller
-	StoredDead                 // a dead letter, because it was refused
-	StoredBehind               // not leased, because its ordering key is held
-)
-
-// Message is the row of a message to be stored. Start and Size locate its encoded [wire.Stored] in the data that
-// StoreMessages receives.
-type Message struct {
-	Key         identity.Key
-	OrderingKey store.OrderingKey
-	Leased      bool
-	Delay       time.Duration
-	Refused     string
-	Start, Size int
-}
-
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
 // the same consumer. The leases last at least lease.Duration from start on. After an error, call Store again with the
 // same lease: it then finds the messages that the earlier call has leased.
@@ -191,18 +151,44 @@ func (q *Queue) Store(
 	return stored, start, err
 }
 
-// recordedFingerprint returns the fingerprint that an event has on record after it was stored.
-func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings) store.Fingerprint {
-	sighting, isKnown := known[e.Key]
+// Arrival is a message to be stored.
+type Arrival struct {
+	store.Event
+	OrderingKey store.OrderingKey
+	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
+	Message     *message.Message
+	Lease       bool          // store it leased, if it is new and its ordering key is not held
+	Unclaimed   bool          // [store.Ledger.Unclaim] has left it unprocessed; Lease applies as if it were new
+	Delay       time.Duration // how long the message waits before it is due
+	Refused     error         // why it becomes a dead letter, if it is new
+	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
+	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
 
-	switch {
-	case fresh[e.Key]:
-		return e.Fingerprint
-	case !isKnown && e.Former != nil: // another arrival has continued under the same former identity
-		return known[e.Former.Key].Fingerprint
-	default:
-		return sighting.Fingerprint
-	}
+	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
+	Recorded store.Fingerprint
+}
+
+// Result is the result of storing one Arrival.
+type Result uint8
+
+// The results of storing.
+const (
+	StoredBefore Result = iota // a duplicate
+	StoredDue                  // due for any worker
+	StoredLeased               // leased by the caller
+	StoredDead                 // a dead letter, because it was refused
+	StoredBehind               // not leased, because its ordering key is held
+)
+
+// Message is the row of a message to be stored. Start and Size locate its encoded [wire.Stored] in the data that
+// StoreMessages receives.
+type Message struct {
+	Key         identity.Key
+	OrderingKey store.OrderingKey
+	Leased      bool
+	Delay       time.Duration
+	Refused     string
+	Start, Size int
 }
 
 // storeNewEvents records the new events, and returns their keys. It also looks the other events up, and sets Matches
@@ -235,9 +221,36 @@ func (q *Queue) storeNewEvents(
 	return fresh, unfinished, err
 }
 
-// errNumbering means that new messages have lower seqs than older messages. An upgrade by logical replication does not
-// copy the state of sequences, and TRUNCATE may reset it.
-var errNumbering = errors.New("the sequence of stored messages was reset")
+// findHeldOfLeased returns the held ordering keys of the arrivals that ask for a lease. It needs the keys' locks.
+func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []Arrival) (store.HeldKeys, error) {
+	var order []store.OrderingKey
+
+	for _, a := range arrivals {
+		if a.Lease && a.OrderingKey != 0 {
+			order = append(order, a.OrderingKey)
+		}
+	}
+
+	if len(order) == 0 {
+		return nil, nil
+	}
+
+	return tx.FindHeld(ctx, order)
+}
+
+// recordedFingerprint returns the fingerprint that an event has on record after it was stored.
+func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings) store.Fingerprint {
+	sighting, isKnown := known[e.Key]
+
+	switch {
+	case fresh[e.Key]:
+		return e.Fingerprint
+	case !isKnown && e.Former != nil: // another arrival has continued under the same former identity
+		return known[e.Former.Key].Fingerprint
+	default:
+		return sighting.Fingerprint
+	}
+}
 
 // makeStoredDue calls makeNextDue for the ordering keys of messages that were just stored, and also detects
 // errNumbering. last is the seq of the last of these messages, or 0 if the engine needs no such check.
@@ -265,82 +278,6 @@ func (q *Queue) makeStoredDue(
 	return nil
 }
 
-// claimFormerIdentities records the former identities of arrivals as processed (see inbox.WithFormerIdentity), so that
-// "old" processes, which still use these identities, skip the events. An arrival that only an old process has recorded
-// continues under its former identity, as a duplicate whose outputs may have to be published.
-//
-// It returns the arrivals in their original order, and their events sorted by key, so that concurrent calls never
-// deadlock.
-func (q *Queue) claimFormerIdentities(
-	ctx context.Context, tx *store.Tx, arrivals []Arrival,
-) (resolved []Arrival, events []store.Event, err error) {
-	var formers []store.Event
-
-	for _, a := range arrivals {
-		if a.Former != nil {
-			formers = append(formers, *a.Former)
-		}
-	}
-
-	fresh, err := tx.MarkProcessed(ctx, formers)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	resolved = arrivals
-	if len(formers) > 0 {
-		resolved = slices.Clone(arrivals) // the transaction may be repeated
-	}
-
-	events = make([]store.Event, 0, len(arrivals))
-
-	for i := range resolved {
-		a := &resolved[i]
-
-		adopts, err := q.resolveFormer(ctx, tx, a.Event, fresh)
-		if err != nil {
-			return nil, nil, err
-		}
-
-		if adopts {
-			if slices.ContainsFunc(resolved, func(other Arrival) bool { return other.Key == a.Former.Key }) {
-				continue // a duplicate of that arrival
-			}
-
-			a.Event = *a.Former
-			a.Lease = false // the caller knows only the current key, so it could not use a lease under the former key
-		}
-
-		events = append(events, a.Event)
-	}
-
-	slices.SortFunc(events, store.CompareKeys)
-
-	return resolved, events, nil
-}
-
-// resolveFormer reports whether an event has to adopt its former identity, because only an old process has recorded it.
-// If this transaction has just recorded the former identity, resolveFormer makes that record a placeholder (see
-// [store.Tx.MarkFormer]). It then removes the key from fresh, so that the placeholder names only the first of several
-// events.
-func (q *Queue) resolveFormer(
-	ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys,
-) (adopts bool, err error) {
-	if e.Former == nil {
-		return false, nil
-	}
-
-	if fresh[e.Former.Key] {
-		delete(fresh, e.Former.Key)
-
-		return false, tx.MarkFormer(ctx, e)
-	}
-
-	if current, err := q.db.Ledger.Record(ctx, tx, e.Key, false); err != nil || current.Known {
-		return false, err
-	}
-
-	_, isPlaceholder, err := tx.PlaceholderOf(ctx, e.Former.Key)
-
-	return !isPlaceholder, err
-}
+// errNumbering means that new messages have lower seqs than older messages. An upgrade by logical replication does not
+// copy the state of sequences, and TRUNCATE may reset it.
+var errNumbering = errors.New("the sequence of stored messages was reset")

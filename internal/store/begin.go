@@ -1,0 +1,149 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/jmoiron/sqlx"
+)
+
+// Begin begins a transaction without the [Limits] of the inbox's own transactions.
+func (db *DB) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
+	return db.begin(ctx, opts, nil)
+}
+
+// begin takes a connection and begins a transaction on it. After a restart of the server or a failover, all idle
+// connections of the pool may be broken, so begin tries as many connections as were idle, and then a new connection.
+func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*Tx, error) {
+	shard, err := db.pinnedShard(ctx, limits)
+	if err != nil {
+		return nil, err
+	}
+
+	db.prepare(ctx)
+
+	pool := db.Pool.Stats()
+	inboxOwnsTx := limits != nil
+
+	connect := db.connect
+	if inboxOwnsTx {
+		connect = db.connectForInbox
+	}
+
+	// Note the pool's waits so far, so that Tx.BlocksPool can tell whether anybody waits behind this transaction.
+	waits := db.serviceWaits(pool)
+	if !isFull(pool) {
+		db.gate.endedWaits.Store(waits)
+	}
+
+	firstInQueue := isFull(pool) && waits == db.gate.endedWaits.Load()
+
+	for tries := pool.Idle; ; tries-- {
+		conn, err := connect(ctx)
+		if err != nil {
+			if size, all := db.poolInUse(); all {
+				err = fmt.Errorf("%w, which has %d: %w", ErrPoolInUse, size, err)
+			}
+
+			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
+		}
+
+		// If only this call has waited, perhaps for a heartbeat's connection, that wait is over. Add it to the waits
+		// that Tx.BlocksPool ignores.
+		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 {
+			waits++
+			firstInQueue = false
+		}
+
+		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
+		if err == nil {
+			tx.poolWaits = waits
+		}
+
+		// Another connection does not help if a proxy drops prepared statements or has lost its server.
+		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
+		if !blameConn || tries <= 0 || ctx.Err() != nil {
+			return tx, err
+		}
+	}
+}
+
+// beginOn begins a transaction on a connection. If that fails, it returns the connection to the pool or closes it.
+func (db *DB) beginOn(
+	ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits,
+) (tx *Tx, err error) {
+	tx = &Tx{Connection: db.connectionOf(conn), Shard: shard, db: db}
+	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
+	tx.inMemory = db.isInMemory(ctx, conn.Conn)
+
+	inboxOwnsTx := limits != nil
+	if inboxOwnsTx {
+		tx.ShardKey = limits.ShardKey
+		tx.hasGrace = tx.inMemory
+	}
+
+	err = db.detectDriver(conn)
+	if proxied, ok := db.Engine.(Proxied); ok && err == nil {
+		opts, err = proxied.PrepareSession(ctx, tx, opts, limits)
+	}
+
+	if err == nil {
+		err = tx.beginSQL(ctx, opts)
+	}
+
+	if err == nil {
+		err = db.Engine.SetUpTx(ctx, tx, limits)
+	}
+
+	if err != nil {
+		return nil, tx.abandon(ctx, err)
+	}
+
+	return tx, nil
+}
+
+// abandon gives up the connection of a transaction that could not be begun or set up, and explains the error.
+func (tx *Tx) abandon(ctx context.Context, err error) error {
+	db := tx.db
+	conn := tx.Conn
+	begun := tx.SQL != nil
+	cancelledInMemory := tx.inMemory && ctx.Err() != nil
+
+	switch meaning := db.Engine.ClassifyError(err); {
+	case errors.Is(err, ErrUnsafeSetup) && !begun:
+		_ = conn.Close()
+
+		tx.stopInterrupter()
+
+		return err
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, ErrUnsafeSetup):
+		tx.End(err)
+
+		return err
+	case begun && (meaning == Conflict || meaning == Locked || cancelledInMemory):
+		// The connection is intact, so it returns to the pool.
+		tx.End(err)
+
+		return fmt.Errorf("%w: %w", errNoTransaction, err)
+	case begun:
+		_ = tx.SQL.Rollback()
+
+		// The connection works and the error is unknown, so the server has not understood the set-up statement.
+		if meaning == Other && !db.isBroken(conn) && ctx.Err() == nil {
+			err = fmt.Errorf("the server does not support the dialect %s: %w", db.Engine.Name(), err)
+		}
+	}
+
+	db.discard(conn)
+	tx.stopInterrupter()
+
+	return fmt.Errorf("%w: %w", errNoTransaction, err)
+}
+
+// errNoTransaction wraps the reason why a transaction did not begin. That is never the fault of an event.
+var errNoTransaction = errors.New("cannot begin a transaction")
+
+// ErrUnsafeSetup means that the database is set up in a way that would break the guarantees. It is not an outage.
+var ErrUnsafeSetup = errors.New("unsafe database set-up")

@@ -1,0 +1,37 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Diagnostics are the read-only queries of package doctor.
+type Diagnostics interface {
+	// DurabilityQueries find the settings under which a crash or a rollback breaks a guarantee. Each query is named
+	// after its setting.
+	DurabilityQueries() []RiskQuery
+	// OverdueMessages returns the first message of each queue without a running lease, if that message has been due for
+	// longer than age.
+	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
+}
+
+// OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.
+type OutboxDiagnostics interface {
+	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
+	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+}
+
+// RiskQuery is a query that detects a risk, with the texts that describe the risk.
+type RiskQuery struct {
+	Name    string
+	Query   string // returns a text for each offending value or table
+	Problem string // a format whose %s is replaced by the query's results
+	Fix     string
+}
+
+// SchemaRisk is a dangerous setting of the tables.
+type SchemaRisk struct {
+	Name, Problem, Fix string
+}

@@ -1,0 +1,42 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+)
+
+// explain marks an error as coming from the inbox's own statement, and adds the cause if it is known.
+func (db *DB) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+
+	db.checkErrorCode(err)
+
+	if proxied, ok := db.Engine.(Proxied); ok {
+		err = proxied.Redact(err)
+	}
+
+	if cause, ok := explanations[db.Engine.ClassifyError(err)]; ok {
+		err = fmt.Errorf("%w: %w", cause, err)
+	}
+
+	return statementError{err}
+}
+
+// explanations are the known causes of a failure of the inbox's own statements.
+var explanations = map[Meaning]error{
+	Missing:    ErrNotMigrated,
+	Forbidden:  errForbidden,
+	Rerouted:   errRerouted,
+	Unprepared: errUnprepared,
+}
+
+// errForbidden explains a privilege error of the inbox's own statements. A handler's privilege error is not marked,
+// because it may affect only one kind of event.
+var errForbidden = errors.New("the inbox's role lacks a privilege, see docs/security.md")
+
+var errRerouted = errors.New("the event's partition was created concurrently")
+
+var errUnprepared = errors.New("a proxy such as PgBouncer before 1.21 does not keep prepared statements: " +
+	"use inbox.WithoutPreparedStatements and, with pgx, default_query_exec_mode=cache_describe")

@@ -1,0 +1,203 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+)
+
+// Hold runs work that needs the database. If the work fails because of an outage, Hold waits for the database and
+// repeats the work, until ctx ends or LongestHold has passed. Work that runs user code must wrap its error in a
+// [Failure], which Hold removes again.
+func (o *Outages) Hold(ctx context.Context, work func() error) error {
+	return o.For(nil).Hold(ctx, work)
+}
+
+// LongestHold limits how long a message is held, which means kept without an ack or nack. RabbitMQ closes the channel
+// of a consumer that keeps a message for longer than its consumer_timeout, 30 minutes by default, and then redelivers
+// all messages of the channel.
+const LongestHold = 25 * time.Minute
+
+var errHeldTooLong = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s",
+	LongestHold)
+
+// Hold is like [Outages.Hold], and waits only for the key's shard.
+func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
+	h := holdState{keyOutages: k, outages: k.inbox, deadline: time.Now().Add(LongestHold), backoff: RetryPause}
+
+	for {
+		if k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), needsProbe) {
+			h.outages = k.locate(ctx)
+		}
+
+		if h.outages.NeedsProbe() {
+			if _, err := h.awaitRecovery(ctx); err != nil {
+				return err
+			}
+		}
+
+		began := time.Now()
+
+		err := work()
+		if err == nil {
+			return nil
+		}
+
+		err = h.handleFailure(ctx, began, err)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// holdState is the state of one call of Hold.
+type holdState struct {
+	keyOutages KeyOutages
+	outages    *Outages // the outages of the shard on which the key was last found
+	deadline   time.Time
+	reruns     int           // how often the handler was repeated after its connection broke
+	migrated   bool          // the work has been repeated after a migration
+	backoff    time.Duration // the next pause, while probes succeed but the server rejects the work
+}
+
+// handleFailure classifies a failure of work that started at began, and waits if the verdict requires it. It returns
+// nil if the work should be repeated.
+func (h *holdState) handleFailure(ctx context.Context, began time.Time, err error) error {
+	db := h.outages.db
+	f := &Failure{Err: err}
+	errors.As(err, &f) // replaces f if the work has returned a Failure
+
+	e := db.gatherEvidence(*f)
+	e.reruns = h.reruns
+
+	switch {
+	case e.noTransaction && errors.Is(err, errPoolClosed): // a closed pool never recovers
+		return excusedError{f.Err}
+	case e.origin == FromHandler && e.timedOut: // no time is left to probe, so the next transaction does it
+		h.keyOutages.locate(ctx).needsProbe.Store(true)
+
+		return f.Err
+	case errors.Is(err, ErrNotMigrated) && e.ownStatement && !h.migrated:
+		return h.awaitMigration(ctx, f.Err)
+	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Settings.CheckTables(ctx, db) != nil:
+		e.origin = FromInbox // the inbox's own role lacks the privilege, so the handler is not responsible
+	}
+
+	if classify(e) == probeFirst {
+		h.outages = h.keyOutages.locate(ctx)
+		h.outages.prepareProbe(e)
+
+		recovered, err := h.awaitRecovery(ctx)
+		if err != nil {
+			return errors.Join(err, f.Err)
+		}
+
+		e.probe = healthy
+		if recovered.After(began) {
+			e.probe = unavailable
+		}
+	}
+
+	switch v := classify(e); {
+	case v == holdMessage:
+		return h.backOff(ctx, e, f.Err)
+	case v == excuseAttempt && e.origin == FromInbox:
+		return excusedError{f.Err}
+	default: // a handler's error is returned unchanged
+		return f.Err
+	}
+}
+
+// awaitRecovery waits for the database until the deadline of the hold.
+func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
+	ctx, cancel := context.WithDeadlineCause(ctx, h.deadline, errHeldTooLong)
+	defer cancel()
+
+	return h.outages.awaitRecovery(ctx)
+}
+
+// awaitMigration is called after an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the
+// deadline of the hold.
+func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithDeadline(ctx, h.deadline)
+	defer cancel()
+
+	db := h.outages.db
+	err := h.outages.AwaitMigration(ctx, func(ctx context.Context) error { return db.Settings.CheckTables(ctx, db) })
+
+	switch {
+	case ctx.Err() != nil:
+		return excusedError{cause}
+	case LacksTables(err):
+		return cause
+	default:
+		h.migrated = true
+
+		return nil
+	}
+}
+
+// backOff waits before the work is repeated. It returns an error if the message cannot be held any longer.
+func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error {
+	if e.origin == FromHandler && e.broken {
+		h.reruns++
+	}
+
+	if e.probe == unavailable { // the outage has just ended
+		h.backoff = RetryPause
+
+		return nil
+	}
+
+	if h.backoff == h.outages.db.Timing.MaxProbeBackoff { // the pause has reached its limit, so the problem has lasted
+		h.outages.logHeld(advice.RejectedStatements, cause)
+	}
+
+	Sleep(ctx, h.backoff)
+	h.backoff = min(2*h.backoff, h.outages.db.Timing.MaxProbeBackoff)
+
+	switch {
+	case time.Now().After(h.deadline):
+		return excusedError{fmt.Errorf("%w: %w", errHeldTooLong, cause)}
+	case ctx.Err() != nil:
+		return excusedError{cause}
+	default:
+		return nil
+	}
+}
+
+// Excuses reports whether the message is not responsible for a handler's error, so that the attempt does not count. It
+// probes the database at most once.
+func (o *Outages) Excuses(ctx context.Context, err error) bool { return o.For(nil).Excuses(ctx, err) }
+
+// Excuses is like [Outages.Excuses], and probes only the key's shard.
+func (k KeyOutages) Excuses(ctx context.Context, err error) bool {
+	if IsExcused(err) {
+		return true
+	}
+
+	e := k.inbox.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
+	if classify(e) == probeFirst {
+		o := k.locate(ctx)
+		o.prepareProbe(e)
+		e.probe = o.checkHealth(ctx)
+	}
+
+	return classify(e) != countAttempt
+}
+
+// prepareProbe is called before the probe that follows a failure. If the disk may be full, the probe tests for free
+// space. On a shard, new work waits for the probe.
+func (o *Outages) prepareProbe(e evidence) {
+	if e.meaning == DiskFull {
+		o.needsSpace.Store(true)
+	}
+
+	if o.db.isNamedShard() { // statements for an unavailable shard would wait in the proxy, and use up the pool
+		o.needsProbe.Store(true)
+	}
+}

@@ -1,0 +1,107 @@
+package store
+
+import (
+	"context"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Link points from the key under which it is stored to another key of the same event.
+type Link struct {
+	To       identity.Key
+	Relation Relation
+}
+
+// Relation says what the other key of a link is.
+type Relation string
+
+// The relations.
+const (
+	// Alias connects the generated key of a dead letter without an id with the key that it gets when its id is found.
+	Alias Relation = ""
+	// CurrentIdentity marks a placeholder: a record that only makes processes which still use the former identity skip
+	// an event, see inbox.WithFormerIdentity.
+	CurrentIdentity Relation = " (current identity)"
+	// FormerIdentity leads to such a record, which may have a copy of the event's outputs.
+	FormerIdentity Relation = " (former identity)"
+	// Collision leads to the dead letter of a duplicate with another payload, see inbox.WithCollisionDeadLetters.
+	Collision Relation = " (collision)"
+	// PoisonCopy leads to the record that keeps a dead letter's copy until it is published, see inbox.WithPoisonQueue.
+	PoisonCopy Relation = " (poison copy)"
+)
+
+// A link is a row in the table of steps whose result is another key under which data of the event is stored. Erasing a
+// key follows its links. The step's name has the prefix, the other key and the relation. These names are stored data,
+// and earlier versions recognise a link by the prefix alone.
+//
+// The tab keeps the names apart from the printable names of handlers' steps.
+const linkPrefix = "\tsame event as "
+
+func (l Link) stepName() string { return linkPrefix + l.To.Hex() + string(l.Relation) }
+
+// IsLink reports whether the step is a [Link].
+func (s Step) IsLink() bool { return strings.HasPrefix(s.Name, linkPrefix) }
+
+// KeepLink records a link. It can be repeated.
+func (tx *Tx) KeepLink(ctx context.Context, from identity.Key, l Link) error {
+	return tx.db.Ledger.KeepStep(ctx, tx, from, l.stepName(), l.To[:])
+}
+
+// ReadLinks returns the links from a key.
+func (tx *Tx) ReadLinks(ctx context.Context, from identity.Key) ([]Link, error) {
+	steps, err := tx.db.Ledger.Steps(ctx, tx, from)
+
+	return linksIn(steps), err
+}
+
+func linksIn(steps []Step) (links []Link) {
+	for _, s := range steps {
+		if s.IsLink() && len(s.Result) == len(identity.Key{}) {
+			to := identity.Key(s.Result)
+			links = append(links, Link{to, Relation(strings.TrimPrefix(s.Name, linkPrefix+to.Hex()))})
+		}
+	}
+
+	return links
+}
+
+// LinkEvents records that two keys stand for the same event, so that erasing either erases both. It can be repeated.
+func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
+	link := func(from, to Event) error { // they may be on different shards
+		return db.Within(ctx, Limits{ShardKey: from.ShardKey}, func(tx *Tx) error {
+			return tx.KeepLink(ctx, from.Key, Link{to.Key, Alias})
+		})
+	}
+
+	if err := link(a, b); err != nil {
+		return err
+	}
+
+	return link(b, a)
+}
+
+// While a service changes the identity of its events (inbox.WithFormerIdentity), "old" processes still use the former
+// identity, and "new" processes use the current identity. The record under a former identity has one of two meanings:
+//
+//   - An old process has written it. It has handled or stored the event, so the event is a duplicate.
+//   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old
+//     processes skip the event, and means nothing to new processes: several events may have the same former identity.
+
+// MarkFormer turns the record of an event's former identity into a placeholder. The transaction must have claimed that
+// record.
+func (tx *Tx) MarkFormer(ctx context.Context, e Event) error {
+	return tx.KeepLink(ctx, e.Former.Key, Link{e.Key, CurrentIdentity})
+}
+
+// PlaceholderOf reports whether a record is a placeholder, and returns the key of the event that has written it.
+func (tx *Tx) PlaceholderOf(ctx context.Context, former identity.Key) (current identity.Key, ok bool, err error) {
+	links, err := tx.ReadLinks(ctx, former)
+	for _, l := range links {
+		if l.Relation == CurrentIdentity {
+			return l.To, true, err
+		}
+	}
+
+	return current, false, err
+}

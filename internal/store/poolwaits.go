@@ -1,0 +1,107 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+)
+
+// BlocksPool reports whether users of the pool seem to wait for the transaction's connection: somebody has had to wait
+// since the transaction asked for it, and no connection becomes free before ctx ends. The pool's statistics do not tell
+// who is still waiting. Background work does not count.
+func (tx *Tx) BlocksPool(ctx context.Context) bool {
+	if _, all := tx.db.poolInUse(); !all {
+		return false
+	}
+
+	somebodyWaited := tx.db.serviceWaits(tx.db.Pool.Stats()) != tx.poolWaits
+	if !somebodyWaited {
+		return false
+	}
+
+	conn, err := tx.db.connectForInbox(ctx)
+	if err == nil {
+		_ = conn.Close()
+	}
+
+	return err != nil
+}
+
+// serviceWaits returns how often the pool's users have had to wait for a connection, without the waits that
+// connectForInbox has excluded.
+func (db *DB) serviceWaits(pool sql.DBStats) int64 { return pool.WaitCount - db.gate.ownWaits.Load() }
+
+// connectForInbox takes a connection for the inbox's own statements. If they run in the background or have a near
+// deadline, it excludes their wait from serviceWaits, so that [Tx.BlocksPool] ignores it. Any other wait may be part of
+// a deadlock, as when a handler calls Inbox.Stats.
+func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
+	deadline, hasDeadline := ctx.Deadline()
+	endsSoon := hasDeadline && time.Until(deadline) <= db.Timing.Statement
+
+	pool := db.Pool.Stats()
+	if isFull(pool) && (endsSoon || ctx.Value(backgroundKey{}) != nil) {
+		db.gate.ownWaits.Add(1)
+
+		defer func() {
+			if db.Pool.Stats().WaitCount == pool.WaitCount { // there was no wait after all
+				db.gate.ownWaits.Add(-1)
+			}
+		}()
+	}
+
+	return db.connect(ctx)
+}
+
+// InBackground marks the context of work that no handler waits for.
+func InBackground(ctx context.Context) context.Context {
+	return context.WithValue(ctx, backgroundKey{}, true)
+}
+
+type backgroundKey struct{}
+
+// WatchPool returns a function that reports whether the pool is stuck: all connections are in use, and no wait for a
+// connection has ended since the function's previous call.
+func (db *DB) WatchPool() (isStuck func() bool) {
+	waited := db.Pool.Stats().WaitDuration
+
+	return func() bool {
+		before := waited
+		waited = db.Pool.Stats().WaitDuration
+		_, all := db.poolInUse()
+
+		return all && waited == before
+	}
+}
+
+// IsPoolFull reports whether a further handler would have to wait for a connection.
+func (db *DB) IsPoolFull() bool {
+	db.gate.mu.Lock()
+	defer db.gate.mu.Unlock()
+
+	return len(db.gate.waiting) > 0 || isFull(db.Pool.Stats())
+}
+
+func isFull(pool sql.DBStats) bool {
+	return pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections
+}
+
+// poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a
+// connection as in use while it waits for a silent server to accept it, but that is an outage.
+func (db *DB) poolInUse() (size int, all bool) {
+	pool := db.Pool.Stats()
+	size = pool.MaxOpenConnections
+	inUse := pool.InUse - int(db.hungConnects.Load())
+
+	return size, size > 0 && inUse >= size
+}
+
+// ErrPoolInUse means that the pool has no free connection. Handlers may be the cause: a handler that uses the pool
+// besides its transaction needs a second connection.
+var ErrPoolInUse = errors.New("all connections of the pool are in use, " +
+	"perhaps by handlers that do not use their transaction")
+
+// PoolSize returns the limit of the pool's connections, or 0 if it has none.
+func (tx *Tx) PoolSize() int { return tx.db.Pool.Stats().MaxOpenConnections }

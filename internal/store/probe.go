@@ -1,0 +1,151 @@
+package store
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
+func (o *Outages) probe(ctx context.Context, kind probeKind) error {
+	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
+	defer cancel()
+
+	// After a restart or failover, every idle connection may be useless. Each try discards one of them.
+	for tries := o.db.Pool.Stats().Idle; ; tries-- {
+		err := o.probeOnce(ctx, kind)
+		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !o.mayBeReconnecting()
+
+		if poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup) { // the server was never asked
+			return nil
+		}
+
+		broken := errors.As(err, new(*Failure))
+		stale := broken || o.db.Engine.ClassifyError(err) == Outage
+		if !stale || o.db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// probeKind says how thorough a probe is.
+type probeKind uint8
+
+const (
+	quickProbe probeKind = iota // like writeProbe, but gives up at once if SQLite has another writer
+	writeProbe                  // writes a small event
+	spaceProbe                  // writes spaceProbeBytes
+)
+
+// spaceProbeBytes is the size of the probe's message after a "disk full" error. A small row would fit into an existing
+// page.
+const spaceProbeBytes = 256 << 10
+
+// mayBeReconnecting reports whether a transaction has timed out and no handler has a connection. A full pool then
+// counts as an outage. Either database/sql waits for a silent server to replace the closed connections, or the pool's
+// other users have them all. In both cases, no transaction can begin.
+func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
+
+// probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
+// has replaced counts as available, so that its outage ends.
+func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
+	if o.db.IsSharded() {
+		const noCache = 0
+
+		_, err := o.db.cluster.readTopology(ctx, noCache)
+		if err != nil || o.db.HasShards() || o.db.IsRetired() {
+			return err
+		}
+	}
+
+	return o.tryWriting(ctx, kind)
+}
+
+// CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
+func (o *Outages) CheckWritable(ctx context.Context) error {
+	kind := quickProbe
+	if o.unavailable.Load() {
+		kind = spaceProbe
+	}
+
+	err := o.tryWriting(ctx, kind)
+	if o.db.Engine.ClassifyError(err) == Locked {
+		return nil
+	}
+
+	return err
+}
+
+// tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With
+// synchronous replication it rolls back to a savepoint and commits, which waits for the standby.
+func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
+	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
+		if err := tx.Run(ctx, "SAVEPOINT inbox_probe"); err != nil {
+			return err
+		}
+
+		if err := o.writeProbeEvent(ctx, tx, kind); err != nil {
+			return err
+		}
+
+		if !tx.Replicated {
+			return errProbed
+		}
+
+		return tx.Run(ctx, "ROLLBACK TO SAVEPOINT inbox_probe")
+	})
+
+	switch {
+	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict:
+		// A conflict proves that another transaction can write.
+		return nil
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden):
+		// Package schema reports these errors, and an operator's role needs no INSERT privilege.
+		return nil
+	default:
+		return err
+	}
+}
+
+// errProbed ends a successful probe with a rollback.
+var errProbed = errors.New("the probe has succeeded")
+
+func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) error {
+	event := identity.Event{Consumer: "inbox", Source: "probe", ID: uuid.NewString()}
+	key := identity.KeyOf(event)
+
+	data := []byte{0}
+	if kind == spaceProbe {
+		data = make([]byte, spaceProbeBytes)
+		_, _ = rand.Read(data) // incompressible
+	}
+
+	// A quick probe must not wait, so it reads first. After a read, SQLite reports another writer at once.
+	if o.db.Engine.OneWriter() && kind == quickProbe {
+		if _, err := o.db.Ledger.Record(ctx, tx, key, false); err != nil {
+			return err
+		}
+	}
+
+	events := []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}
+	if _, err := o.db.Ledger.StoreEvents(ctx, tx, events); err != nil {
+		return err
+	}
+
+	if _, err := o.db.Ledger.StoreOutputs(ctx, tx, key, Outputs{Encoded: data}); err != nil {
+		return err
+	}
+
+	if err := o.db.Ledger.StoreProbeMessage(ctx, tx, key, data); err != nil {
+		return err
+	}
+
+	_, err := o.db.Ledger.Record(ctx, tx, key, false) // sets tx.Replicated
+
+	return err
+}

@@ -1,0 +1,53 @@
+package store
+
+import "context"
+
+// SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: an unused savepoint
+// that was set in advance or was not released. The commit ends the spare at no cost.
+type SpareKeeper interface {
+	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
+	CanKeepSpare(tx *Tx) bool
+	// RenewSpare returns one statement that ends the spare, keeps its writes, and sets a new savepoint of the same
+	// name.
+	RenewSpare() string
+	// ReleaseSpare returns the statement that ends the spare, or "" if writes cost the same inside a savepoint.
+	ReleaseSpare() string
+}
+
+// SpareName names the spare savepoint, and the outermost savepoint of a handler's own transactions.
+const SpareName = "inbox_1"
+
+// spare is the state of a transaction's spare savepoint. Only the goroutine that is using the connection accesses it.
+type spare struct {
+	exists  bool
+	emptyAt int64 // the value of Tx.sent while no statement has run in the spare; otherwise 0
+}
+
+// KeepSpare records that the innermost savepoint is a spare. empty says that a rollback to it would undo nothing.
+func (tx *Tx) KeepSpare(empty bool) {
+	tx.spare = spare{exists: true}
+	if empty {
+		tx.spare.emptyAt = tx.sent.Load()
+	}
+}
+
+// TakeSpare reports whether there is a spare, and forgets it. If the caller does not use the spare, it lasts until the
+// transaction ends, which is harmless.
+func (tx *Tx) TakeSpare() (exists, empty bool) {
+	taken := tx.spare
+	tx.spare = spare{}
+
+	return taken.exists, taken.emptyAt > 0 && taken.emptyAt == tx.sent.Load()
+}
+
+// PrecedeNextExec makes the next Exec send a statement first. Without another Exec, the statement is never sent.
+func (tx *Tx) PrecedeNextExec(statement string) { tx.beforeExec.Store(&statement) }
+
+func (tx *Tx) sendPreceding(ctx context.Context) error {
+	statement := tx.beforeExec.Swap(nil)
+	if statement == nil {
+		return nil
+	}
+
+	return tx.Run(ctx, *statement)
+}
