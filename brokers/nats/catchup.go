@@ -204,7 +204,9 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	defer c.mu.Unlock()
 
 	u := &c.catchUp
-	if u.link != before.link || (err != nil && !gone) {
+	lookupFailed := err != nil && !gone
+
+	if u.link != before.link || lookupFailed {
 		return false
 	}
 
@@ -216,7 +218,8 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 		wentElsewhere := u.last < u.reported && unread == 0 && time.Since(before.began) > transitTime
 		shared := !c.isExclusive() && wentElsewhere
 
-		if !shared && c.countHeld(info.Delivered.Stream) < info.NumAckPending {
+		mustWait := !shared && c.countHeld(info.Delivered.Stream) < info.NumAckPending
+		if mustWait {
 			return false
 		}
 	}

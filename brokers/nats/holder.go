@@ -18,10 +18,10 @@ const signaturePrefix = " active-instance="
 var (
 	errContested     = errors.New("another subscriber has the consumer")
 	errUpdateRefused = errors.New("the subscriber may not update the consumer")
-
-	// presetSubject matches the deliver subjects to which a preset moves a consumer, under any instance's inbox prefix.
-	presetSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}\.(active|successor)$|\.\d{19}\.successor$`)
 )
+
+// presetSubject matches the deliver subjects to which a preset moves a consumer, under any instance's inbox prefix.
+var presetSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}\.(active|successor)$|\.\d{19}\.successor$`)
 
 // hasGeneratedSubject reports whether the client or a preset has chosen the deliver subject, so that no set-up depends
 // on it.

@@ -45,7 +45,7 @@ func TestOnlyAConsumerOfExactlyTheTopicIsTakenOver(t *testing.T) {
 		"fewer filters than the topic": {two, one.Subjects, "o.*", false},
 	} {
 		consumer := &nats.ConsumerInfo{Config: nats.ConsumerConfig{DeliverSubject: "push", FilterSubjects: test.filters}}
-		if err := checkTakeover(test.stream, consumer, test.topic); (err == nil) != test.adopted {
+		if err := checkAdoptable(test.stream, consumer, test.topic); (err == nil) != test.adopted {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

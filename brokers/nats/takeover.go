@@ -106,7 +106,7 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 
 	err = checkMaxDeliver(former)
 	if err == nil {
-		err = checkTakeover(info.Config, former, topic)
+		err = checkAdoptable(info.Config, former, topic)
 	}
 
 	if err != nil {
@@ -119,9 +119,9 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 	return former, nil
 }
 
-// checkTakeover returns an error unless the consumer pushes exactly the messages of the topic. With other subjects,
+// checkAdoptable returns an error unless the consumer pushes exactly the messages of the topic. With other subjects,
 // the preset would either give the handler messages that it has not asked for, or leave them unread.
-func checkTakeover(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
+func checkAdoptable(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
 	if !isPush(consumer) {
 		return errors.New("cannot continue with a pull consumer")
 	}

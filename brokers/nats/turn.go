@@ -26,7 +26,9 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 
 	if isPush(info) {
 		contested := waited || info.PushBound || strings.HasSuffix(info.Config.DeliverSubject, successorSuffix)
-		if info.Config.DeliverGroup != "" || c.isExclusive() || !contested {
+
+		needsTurn := info.Config.DeliverGroup == "" && !c.isExclusive() && contested
+		if !needsTurn {
 			return false, nil
 		}
 	}
@@ -35,19 +37,24 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 		return true, err
 	}
 
-	err = errContested
-	if isPush(info) && !info.PushBound {
-		err = c.takeTurn(info)
+	isVacant := isPush(info) && !info.PushBound
+	if isVacant {
+		err := c.takeTurn(info)
+
+		switch {
+		case err == nil:
+			return true, nil
+		case errors.Is(err, errUpdateRefused): // the consumer cannot be moved, so subscribe to its present subject
+			return false, nil
+		case errors.Is(err, errContested): // another instance was faster, so wait below
+		default:
+			c.awaitsTurn = true
+
+			return true, err
+		}
 	}
 
-	if errors.Is(err, errUpdateRefused) { // the consumer cannot be moved, so subscribe to its present subject
-		return false, nil
-	}
-
-	c.awaitsTurn = err != nil
-	if !errors.Is(err, errContested) {
-		return true, err
-	}
+	c.awaitsTurn = true
 
 	if !waited {
 		preset.Notice(c.logger,
