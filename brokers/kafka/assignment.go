@@ -192,7 +192,7 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 		return err // an error ends the session
 	}
 
-	var first int64
+	first := deliverAll
 
 	if lacksValidOffset(claim) {
 		first, err = a.resolveStartOffset(session, claim, offsets)

@@ -18,6 +18,9 @@ var (
 	errNoOffset  = errors.New("kafka: the group's previous consumer committed no offset for the partition")
 )
 
+// deliverAll is the start offset with which feed skips no record.
+const deliverAll int64 = 0
+
 // groupOffsets has the group's committed offsets for a topic, by partition. Partitions without an offset are absent.
 type groupOffsets map[int32]*sarama.OffsetFetchResponseBlock
 
@@ -76,7 +79,7 @@ func (a *assignment) resolveStartOffset(
 	case claim.InitialOffset() == sarama.OffsetNewest:
 		first = a.commitNewestOffset(session, claim)
 	case committed == nil && !a.isPreset(): // the user has configured OffsetOldest, and the group has no offset
-		return 0, nil
+		return deliverAll, nil
 	default:
 		if end > 0 { // otherwise the partition has never had a record, and its oldest offset is 0
 			var err error
@@ -89,6 +92,19 @@ func (a *assignment) resolveStartOffset(
 		a.setOffset(session, partition, first) // so that the next owner notices if retention passes this offset
 	}
 
+	a.logStart(partition, first, end, offsets)
+
+	if claim.InitialOffset() == sarama.OffsetOldest {
+		return deliverAll, nil // even if retention has just passed some of the fetched records
+	}
+
+	return first, nil
+}
+
+// logStart logs which records a partition skips or repeats by starting at the offset first. end is the offset after the
+// partition's newest record.
+func (a *assignment) logStart(partition int32, first, end int64, offsets groupOffsets) {
+	committed := offsets[partition]
 	fields := a.fields.Add(watermill.LogFields{"kafka_partition": partition, "kafka_start_offset": first})
 
 	switch {
@@ -109,10 +125,4 @@ func (a *assignment) resolveStartOffset(
 		preset.Notice(a.logger, "Reading a partition without a committed offset from its oldest record",
 			fields.Add(watermill.LogFields{"records": end - first}))
 	}
-
-	if claim.InitialOffset() == sarama.OffsetOldest {
-		return 0, nil // deliver all fetched records, even if retention has just passed them
-	}
-
-	return first, nil
 }

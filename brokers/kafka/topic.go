@@ -43,7 +43,10 @@ func ensureTopic(ctx context.Context, client sarama.Client, topic string) error 
 func createTopic(ctx context.Context, client sarama.Client, topic string) error {
 	admin, err := sarama.NewClusterAdminFromClient(client) // not closed, since that would close the client
 	if err == nil {
-		err = admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: -1, ReplicationFactor: -1}, false)
+		const clusterDefault, validateOnly = -1, false
+
+		detail := &sarama.TopicDetail{NumPartitions: clusterDefault, ReplicationFactor: clusterDefault}
+		err = admin.CreateTopic(topic, detail, validateOnly)
 	}
 
 	if err != nil && !errors.Is(err, sarama.ErrTopicAlreadyExists) {
