@@ -173,7 +173,9 @@ func (c *connection) withChannel(ctx context.Context, request func(*amqp.Channel
 // inspect returns the state of an existing queue.
 func (c *connection) inspect(ctx context.Context, name string) (state amqp.Queue, err error) {
 	err = c.withChannel(ctx, func(channel *amqp.Channel) error {
-		state, err = channel.QueueDeclarePassive(name, false, false, false, false, nil)
+		const durable, autoDelete, exclusive, noWait = false, false, false, false
+
+		state, err = channel.QueueDeclarePassive(name, durable, autoDelete, exclusive, noWait, nil)
 
 		return err
 	})

@@ -168,8 +168,10 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 		return link{}, fmt.Errorf("setting Config.Consume.Qos, with prefetch %d: %w", c.settings.Prefetch, err)
 	}
 
+	const autoAck = false
+
 	l.deliveries, err = channel.Consume(
-		c.params.QueueName, l.tag, false, consume.Exclusive, consume.NoLocal, consume.NoWait, consume.Arguments)
+		c.params.QueueName, l.tag, autoAck, consume.Exclusive, consume.NoLocal, consume.NoWait, consume.Arguments)
 	if err != nil {
 		return link{}, fmt.Errorf("consuming from queue %q: %w", c.params.QueueName, err)
 	}
@@ -302,7 +304,7 @@ func (c *consumer) watch(ctx context.Context, l link) {
 
 // feed moves deliveries into the window, the subscription's set of unfinished messages. It returns true if the
 // Subscribe ends, and false if the channel is lost or the server cancels the consumer.
-func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool {
+func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) (subscribeEnded bool) {
 	for ctx.Err() == nil {
 		select {
 		case delivered, ok := <-l.deliveries:
@@ -340,7 +342,9 @@ func (c *consumer) end(src *prefetch.Source, l link) {
 
 // cancel cancels the consumer, and requeues the deliveries that were already on their way.
 func (c *consumer) cancel(l link) {
-	if err := l.channel.Cancel(l.tag, false); err != nil {
+	const noWait = false
+
+	if err := l.channel.Cancel(l.tag, noWait); err != nil {
 		if !errors.Is(err, amqp.ErrClosed) {
 			bridge.LogError(c.logger, "rabbitmq-cancel-failed", err, c.fields)
 		}

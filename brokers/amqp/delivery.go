@@ -14,6 +14,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// These are the arguments of the client's Ack, Reject and Nack.
+const (
+	onlyThis  = false // do not answer the channel's earlier deliveries too
+	requeue   = true
+	noRequeue = false // the server dead-letters or drops the message
+)
+
 // delivery is an unfinished message of a subscription. It is acked on the channel that delivered it.
 type delivery struct {
 	*consumer
@@ -56,7 +63,7 @@ func (d *delivery) Unmarshal() (*message.Message, error) {
 }
 
 func (d *delivery) Ack() {
-	d.logFailure("ack", d.delivered.Ack(false))
+	d.logFailure("ack", d.delivered.Ack(onlyThis))
 }
 
 // Nack uses basic.reject: since RabbitMQ 4.3 that counts for a queue's delivery limit, while basic.nack does not, see
@@ -67,7 +74,7 @@ func (d *delivery) Nack() time.Duration {
 	}
 
 	if d.config.Consume.NoRequeueOnNack || d.exhausted() {
-		d.logFailure("reject", d.delivered.Reject(false))
+		d.logFailure("reject", d.delivered.Reject(noRequeue))
 
 		return prefetch.NoRedelivery
 	}
@@ -77,7 +84,7 @@ func (d *delivery) Nack() time.Duration {
 	}
 
 	if !d.closeRequeues.Load() { // otherwise the closing of the channel requeues the message, in order
-		d.logFailure("reject", d.delivered.Reject(true))
+		d.logFailure("reject", d.delivered.Reject(requeue))
 	}
 
 	return 0 // the server redelivers the message without a delay
@@ -87,7 +94,7 @@ func (d *delivery) Nack() time.Duration {
 // leaves that to the closing of the channel.
 func (d *delivery) Return() {
 	if !d.closeRequeues.Load() {
-		d.logFailure("return", d.delivered.Nack(false, true))
+		d.logFailure("return", d.delivered.Nack(onlyThis, requeue))
 	}
 }
 

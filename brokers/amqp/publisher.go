@@ -172,7 +172,9 @@ func (c *publishChannel) open(conn *amqp.Connection) error {
 		closed:   channel.NotifyClose(make(chan *amqp.Error, 1)),
 	}
 
-	if err := channel.Confirm(false); err != nil {
+	const noWait = false
+
+	if err := channel.Confirm(noWait); err != nil {
 		return fmt.Errorf("enabling confirmations: %w", err)
 	}
 
@@ -180,7 +182,7 @@ func (c *publishChannel) open(conn *amqp.Connection) error {
 }
 
 func (c *publishChannel) send(topic string, batch []*message.Message, frameSize int) error {
-	const mandatory, immediate = true, false
+	const routingKey, mandatory, immediate = "", true, false
 
 	confirmations := make([]*amqp.DeferredConfirmation, len(batch))
 
@@ -194,7 +196,8 @@ func (c *publishChannel) send(topic string, batch []*message.Message, frameSize 
 			return err
 		}
 
-		confirmations[i], err = c.channel.PublishWithDeferredConfirm(topic, "", mandatory, immediate, publishing)
+		confirmations[i], err = c.channel.PublishWithDeferredConfirm(
+			topic, routingKey, mandatory, immediate, publishing)
 		if errors.Is(err, amqp.ErrClosed) { // an earlier message has made the server close the channel
 			return c.explainClose()
 		}

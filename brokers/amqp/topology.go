@@ -102,7 +102,10 @@ func (t *topology) ensure(ctx context.Context) error {
 // and returns nil.
 func (t *topology) restoreExchange(ctx context.Context) error {
 	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
-		return channel.ExchangeDeclarePassive(t.exchangeName, amqp.ExchangeFanout, true, false, false, false, nil)
+		const durable, autoDelete, internal, noWait = true, false, false, false
+
+		return channel.ExchangeDeclarePassive(
+			t.exchangeName, amqp.ExchangeFanout, durable, autoDelete, internal, noWait, nil)
 	})
 
 	switch {
@@ -135,13 +138,7 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 		return queue{}, nil, fmt.Errorf("looking up queue %q: %w", t.queueName, err)
 	}
 
-	found, err = declareOrInspect(t.queue, func(q queue) error {
-		return t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
-			_, err := channel.QueueDeclare(t.queueName, q.durable, q.autoDelete, false, false, q.arguments)
-
-			return err
-		})
-	})
+	found, err = declareOrInspect(t.queue, func(q queue) error { return t.declareQueue(ctx, q) })
 
 	switch {
 	case err != nil && missing:
@@ -178,11 +175,23 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 	return found, weaknesses, nil
 }
 
+func (t *topology) declareQueue(ctx context.Context, q queue) error {
+	return t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
+		const exclusive, noWait = false, false
+
+		_, err := channel.QueueDeclare(t.queueName, q.durable, q.autoDelete, exclusive, noWait, q.arguments)
+
+		return err
+	})
+}
+
 // bind binds the queue. If the user may not do so, it clears mayBind and returns nil. The server does not tell whether
 // the binding existed.
 func (t *topology) bind(ctx context.Context) error {
 	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
-		return channel.QueueBind(t.queueName, "", t.exchangeName, false, nil)
+		const routingKey, noWait = "", false
+
+		return channel.QueueBind(t.queueName, routingKey, t.exchangeName, noWait, nil)
 	})
 
 	switch {
@@ -244,7 +253,9 @@ func (t *topology) restoreRoute(ctx context.Context) error {
 // alternate exchange: the server compares that property last, so all other properties match.
 func declareFanout(name string) func(*amqp.Channel) error {
 	return func(channel *amqp.Channel) error {
-		err := channel.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil)
+		const durable, autoDelete, internal, noWait = true, false, false, false
+
+		err := channel.ExchangeDeclare(name, amqp.ExchangeFanout, durable, autoDelete, internal, noWait, nil)
 		if !hasCode(err, amqp.PreconditionFailed) {
 			return err
 		}
