@@ -33,33 +33,6 @@ func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, err
 	return conn.QueryInt(ctx, `SELECT CONNECTION_ID()`)
 }
 
-// lockWaits are the queries of MySQL and of MariaDB for the statements that wait for row locks. MySQL's query needs the
-// privilege SELECT on performance_schema, and MariaDB's query needs PROCESS.
-var lockWaits = []string{
-	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID(), r.processlist_info
-		FROM performance_schema.data_lock_waits AS w
-		JOIN performance_schema.threads AS r ON r.thread_id = w.requesting_thread_id
-		JOIN performance_schema.threads AS b ON b.thread_id = w.blocking_thread_id`,
-	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, CONNECTION_ID(), r.trx_query
-		FROM information_schema.innodb_lock_waits AS w
-		JOIN information_schema.innodb_trx AS r ON r.trx_id = w.requesting_trx_id
-		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
-}
-
-// The columns of a row of lockWaits.
-const (
-	waiterColumn    = iota // the id of the waiting connection
-	blockerColumn          // the id of the connection that it waits for
-	askerColumn            // the id of the connection that has run the query
-	statementColumn        // the text of the waiting statement
-)
-
-// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms. So the readers of a process take
-// turns, and each turn ends lockWaitsPause after the read.
-var lockWaitsTurn sync.Mutex
-
-const lockWaitsPause = 120 * time.Millisecond
-
 // FindBlocker asks for the holders of row locks. The blocker is unknown if the statement waits for a metadata lock.
 // Without the privilege to see row locks, the blocker is also unknown whenever any statement on the server waits.
 func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (store.Blocker, error) {
@@ -111,6 +84,40 @@ func (Engine) FindWaiters(
 
 	return statements, nil
 }
+
+// CancelStatement ends another connection's running statement. It needs no privilege for a connection of the same user.
+func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, id int64) error {
+	_, err := conn.Query(ctx, fmt.Sprintf(`KILL QUERY %d`, id))
+
+	return err
+}
+
+// lockWaits are the queries of MySQL and of MariaDB for the statements that wait for row locks. MySQL's query needs the
+// privilege SELECT on performance_schema, and MariaDB's query needs PROCESS.
+var lockWaits = []string{
+	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID(), r.processlist_info
+		FROM performance_schema.data_lock_waits AS w
+		JOIN performance_schema.threads AS r ON r.thread_id = w.requesting_thread_id
+		JOIN performance_schema.threads AS b ON b.thread_id = w.blocking_thread_id`,
+	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, CONNECTION_ID(), r.trx_query
+		FROM information_schema.innodb_lock_waits AS w
+		JOIN information_schema.innodb_trx AS r ON r.trx_id = w.requesting_trx_id
+		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
+}
+
+// The columns of a row of lockWaits.
+const (
+	waiterColumn    = iota // the id of the waiting connection
+	blockerColumn          // the id of the connection that it waits for
+	askerColumn            // the id of the connection that has run the query
+	statementColumn        // the text of the waiting statement
+)
+
+// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms. So the readers of a process take
+// turns, and each turn ends lockWaitsPause after the read.
+var lockWaitsTurn sync.Mutex
+
+const lockWaitsPause = 120 * time.Millisecond
 
 // readLockWaits returns the rows of lockWaits, if the role may read them.
 func readLockWaits(ctx context.Context, conn store.IdleConn) (waits [][]string, visible bool) {
@@ -169,11 +176,4 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	}
 
 	return found
-}
-
-// CancelStatement ends another connection's running statement. It needs no privilege for a connection of the same user.
-func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, id int64) error {
-	_, err := conn.Query(ctx, fmt.Sprintf(`KILL QUERY %d`, id))
-
-	return err
 }

@@ -9,71 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
-var meanings = map[store.Meaning][]uint64{
-	// A row changed since it was read; a deadlock or a conflict in Galera; a conflict in group replication.
-	store.Conflict:      {1020, 1213, 3101},
-	store.Locked:        {1205, 3572},                   // only the statement was rolled back
-	store.Missing:       {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
-	store.Forbidden:     {1142, 1143},                   // no privilege on a table or a column
-	store.DiskFull:      {1021, 1026, 1030, 1114},
-	store.Misconfigured: {1665}, // binlog_format is STATEMENT
-	store.Outage: {
-		1290, 1792, 1836, // read-only, as after a failover
-		1037, 1041, // no memory
-		1040, 1203, 1226, 1461, // too many connections or prepared statements
-		1047, 1053, 1927, 3168, 4031, // the server starts or ends, or has ended the connection
-	},
-}
-
-// ClassifyError derives an error's meaning from its number.
-func (e Engine) ClassifyError(err error) store.Meaning {
-	n := errorNumber(err)
-	for meaning, numbers := range meanings {
-		if slices.Contains(numbers, n) {
-			return meaning
-		}
-	}
-
-	if e.IsBackendLost(err) {
-		return store.Outage
-	}
-
-	return store.Other
-}
-
-// Interrupter returns nil: the driver does not expose its socket.
-func (Engine) Interrupter(any) io.Closer { return nil }
-
 const goSQLDriver = "github.com/go-sql-driver/mysql"
-
-// HangUp closes go-sql-driver's own connection. Closing only a wrapper is not enough: a wrapper that borrows its
-// connections, as inboxtest's does, would return the connection to another pool, possibly with autocommit turned off.
-func (Engine) HangUp(_ context.Context, driverConn any) {
-	if conn, ok := driverConn.(io.Closer); ok && store.PackageOf(driverConn) == goSQLDriver {
-		_ = conn.Close() // database/sql closes it again, which the driver allows
-	}
-}
-
-var _ store.IdleLimiter = Engine{}
-
-// Ping restarts wait_timeout and MariaDB's limits for idle transactions. The inbox sets none of these, but the user
-// may.
-func (Engine) Ping(ctx context.Context, conn store.IdleConn) error { return conn.Ping(ctx) }
-
-// LiftIdleLimit raises the session's idle timeouts. The pool's next user must not inherit them, so they count as a
-// leftover, which closes the connection after the transaction. Only MariaDB runs the part in /*M! */. On Vitess,
-// LiftIdleLimit does nothing, because a session cannot change the limits there.
-func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
-	if isVitess(tx) {
-		return nil
-	}
-
-	tx.Leftovers.Add(1)
-
-	return tx.Run(ctx, `SET wait_timeout = 2147483 /*M! , idle_transaction_timeout = 0,
-		idle_write_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */`)
-}
 
 // DescribeDriver recognises go-sql-driver/mysql, which closes the connection when a statement's context ends.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
@@ -93,6 +29,53 @@ func (Engine) CheckDriver(driverConn any) string {
 
 	return ""
 }
+
+// Interrupter returns nil: the driver does not expose its socket.
+func (Engine) Interrupter(any) io.Closer { return nil }
+
+// HangUp closes go-sql-driver's own connection. Closing only a wrapper is not enough: a wrapper that borrows its
+// connections, as inboxtest's does, would return the connection to another pool, possibly with autocommit turned off.
+func (Engine) HangUp(_ context.Context, driverConn any) {
+	if conn, ok := driverConn.(io.Closer); ok && store.PackageOf(driverConn) == goSQLDriver {
+		_ = conn.Close() // database/sql closes it again, which the driver allows
+	}
+}
+
+// ClassifyError derives an error's meaning from its number.
+func (e Engine) ClassifyError(err error) store.Meaning {
+	n := errorNumber(err)
+	for meaning, numbers := range meanings {
+		if slices.Contains(numbers, n) {
+			return meaning
+		}
+	}
+
+	if e.IsBackendLost(err) {
+		return store.Outage
+	}
+
+	return store.Other
+}
+
+// Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
+var meanings = map[store.Meaning][]uint64{
+	// A row changed since it was read; a deadlock or a conflict in Galera; a conflict in group replication.
+	store.Conflict:      {1020, 1213, 3101},
+	store.Locked:        {1205, 3572},                   // only the statement was rolled back
+	store.Missing:       {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
+	store.Forbidden:     {1142, 1143},                   // no privilege on a table or a column
+	store.DiskFull:      {1021, 1026, 1030, 1114},
+	store.Misconfigured: {1665}, // binlog_format is STATEMENT
+	store.Outage: {
+		1290, 1792, 1836, // read-only, as after a failover
+		1037, 1041, // no memory
+		1040, 1203, 1226, 1461, // too many connections or prepared statements
+		1047, 1053, 1927, 3168, 4031, // the server starts or ends, or has ended the connection
+	},
+}
+
+// duplicate is the error number of a duplicate key (ER_DUP_ENTRY).
+const duplicate = 1062
 
 // LacksCode reports whether err is a server's error whose number cannot be read. The driver declares a type only for
 // the server's errors.

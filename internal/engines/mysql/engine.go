@@ -10,14 +10,9 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
-	"errors"
-	"maps"
 	"regexp"
-	"slices"
 	"strings"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
@@ -97,102 +92,11 @@ func (Engine) Prepared() []string {
 	}
 }
 
-// duplicate is the error number of a duplicate key (ER_DUP_ENTRY).
-const duplicate = 1062
-
 // Supports returns true for the isolation levels of the SQL standard.
 func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(level) }
 
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// withShortLockWait runs fn with a lock timeout of one second.
-func withShortLockWait(ctx context.Context, tx *store.Tx, fn func() error) error {
-	return withSetting(ctx, tx, `SET @inbox_lock_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = 1`,
-		`SET @@innodb_lock_wait_timeout = @inbox_lock_wait`, fn)
-}
-
-// withSetting changes the session while fn runs. The change counts as a leftover until it is undone, so the connection
-// is discarded if the session cannot be restored.
-func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
-	tx.Leftovers.Add(1)
-
-	if err := tx.Run(ctx, set); err != nil {
-		return err
-	}
-
-	err := fn()
-
-	restoring := tx.Run(ctx, restore)
-	if restoring == nil {
-		tx.Leftovers.Add(-1)
-	}
-
-	return errors.Join(err, restoring)
-}
-
 // Unlimit does nothing. Limits for statements are rare, and belong to the connection.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
-
-// lockAndRun runs the locking query find, and then runs further statements with the keys that it found.
-func lockAndRun(
-	ctx context.Context, tx *store.Tx, find string, args []any, then ...string,
-) (found store.Keys, err error) {
-	found, err = tx.Keys(ctx, find, args...)
-	if err == nil {
-		err = runWithKeys(ctx, tx, found, then...)
-	}
-
-	return found, err
-}
-
-// runWithKeys runs statements whose only argument is a list of keys. It does nothing without keys.
-func runWithKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) error {
-	if len(found) == 0 {
-		return nil
-	}
-
-	return tx.ExecEach(ctx, statements, sortedKeyList(found))
-}
-
-// list encodes rows as a single argument: a JSON array of arrays.
-func list[T any](rows []T, row func(T) []any) string {
-	values := make([][]any, len(rows))
-	for i, r := range rows {
-		values[i] = row(r)
-	}
-
-	encoded, _ := json.Marshal(values) // strings and numbers cannot fail
-
-	return string(encoded)
-}
-
-func numberList[N ~int | ~int64](numbers []N) string {
-	return list(numbers, func(n N) []any { return []any{n} })
-}
-
-// rowID identifies a stored message. On sharded tables, seq alone does not.
-type rowID struct {
-	seq int64
-	key identity.Key
-}
-
-// rowList returns the argument for {rows}.
-func rowList(rows []rowID) string {
-	return list(rows, func(r rowID) []any { return []any{r.seq, r.key.Hex()} })
-}
-
-func keyList(keys []identity.Key) string {
-	return list(keys, func(key identity.Key) []any { return []any{key.Hex()} })
-}
-
-// sortedKeyList returns the argument for {keys} from a set of keys.
-func sortedKeyList(found store.Keys) string {
-	return keyList(slices.SortedFunc(maps.Keys(found), identity.Key.Compare))
-}
-
-// micros returns SQL that converts a time to microseconds since 1970; moment converts such an argument back. Times are
-// never read or written in another form, so the time settings of the driver and of the session do not matter.
-func micros(t string) string { return `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ` + t + `)` }
-
-const moment = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`

@@ -16,21 +16,6 @@ import (
 // engaged guard turns autocommit off until the end of the transaction. Later statements then begin a second
 // transaction, which IsOpen detects.
 
-const (
-	// The mark is a savepoint that shows whether a batch's transaction is still open: a savepoint disappears with its
-	// transaction, whether that commits or rolls back.
-	setMark     = `SAVEPOINT inbox_claimed`
-	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
-	noSavepoint = 1305 // the error number for a savepoint that does not exist
-
-	// stampOf reads the column batch, which has the stamp (a random number) of the transaction that claimed the event.
-	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
-)
-
-var errRolledBack = fmt.Errorf(
-	"the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w",
-	sql.ErrTxDone)
-
 // guard implements [store.Guard].
 type guard struct {
 	tx          *store.Tx
@@ -163,6 +148,17 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 	return err == nil, err
 }
 
+const (
+	// The mark is a savepoint that shows whether a batch's transaction is still open: a savepoint disappears with its
+	// transaction, whether that commits or rolls back.
+	setMark     = `SAVEPOINT inbox_claimed`
+	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
+	noSavepoint = 1305 // the error number for a savepoint that does not exist
+
+	// stampOf reads the column batch, which has the stamp (a random number) of the transaction that claimed the event.
+	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
+)
+
 // isBatchOpen tests whether the batch's savepoint still exists, which detects a commit as well as a rollback. After a
 // commit the batch must stop: a later failure would roll back the writes of further handlers, but not their claims.
 func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool, error) {
@@ -193,6 +189,10 @@ func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
 
 	return rollbackError(tx)
 }
+
+var errRolledBack = fmt.Errorf(
+	"the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w",
+	sql.ErrTxDone)
 
 func rollbackError(tx *store.Tx) error {
 	if isVitess(tx) {

@@ -2,7 +2,6 @@ package mysql
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -72,28 +71,6 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 	}
 
 	return true, addGuard(ctx, tx)
-}
-
-func eventColumns(e store.Event) []any {
-	return []any{
-		e.Key.Hex(),
-		identity.Printable(e.Consumer),
-		identity.Printable(e.Source),
-		identity.Printable(e.ID),
-		identity.Printable(e.Type),
-		int64(e.Fingerprint),
-	}
-}
-
-// eventList returns the argument for {events}. A shard key is in hexadecimal, because it may have any bytes.
-func eventList(events []store.Event) string {
-	return list(events, func(e store.Event) []any {
-		if e.ShardKey == nil {
-			return eventColumns(e)
-		}
-
-		return append(eventColumns(e), fmt.Sprintf("%x", fmt.Sprint(e.ShardKey)))
-	})
 }
 
 // insertEvents inserts the events that are not on record, and returns their keys. After a duplicate key, it looks the
@@ -190,47 +167,4 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		SET l.processed_at = NULL WHERE l.batch = ?`,
 		sortedKeyList(found), stamp)
-}
-
-const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}
-	STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
-
-// Processed tests whether events are processed.
-func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
-	return tx.Sightings(ctx, processed, keyList(keys))
-}
-
-const duplicates = `SELECT l.key, COALESCE(l.fingerprint, 0),
-		(SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
-	FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
-	WHERE l.processed_at IS NOT NULL`
-
-// Duplicates returns the records of processed events.
-func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
-	return tx.ProcessedRecords(ctx, duplicates, keyList(keys))
-}
-
-const (
-	known  = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL FROM {ledger} AS l WHERE l.key = ?`
-	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0),
-			(SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
-		FROM {ledger} AS l WHERE l.key = ?`
-)
-
-// Record reads the ledger and the outputs in one statement. It is the transaction's first read, so it sees the commit
-// of any transaction for which the claim has waited.
-func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
-	if outputs {
-		return tx.Record(ctx, record, key[:])
-	}
-
-	return tx.Record(ctx, known, key[:])
-}
-
-const deleteMessages = `DELETE p FROM {keys}
-	STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
-
-// DeleteMessages deletes stored messages.
-func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, deleteMessages, keyList(keys))
 }

@@ -3,7 +3,7 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"fmt"
+	"encoding/hex"
 	"slices"
 	"time"
 
@@ -11,11 +11,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
-
-// tokenList returns the argument for {owned}.
-func tokenList(tokens []store.Token) string { return list(tokens, tokenColumns) }
-
-func tokenColumns(t store.Token) []any { return []any{t.Key.Hex(), t.Owner.Hex(), t.Number} }
 
 const (
 	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
@@ -51,30 +46,6 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
-// storeMessages cuts the messages out of one binary argument, and takes the other columns from a list, whose rows are
-// in order. It needs CONVERT: with CAST, MariaDB would count the argument's characters instead of its bytes.
-const storeMessages = `INSERT INTO {payloads}
-		("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before,
-		message[[, shard_key]])
-	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
-		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND
-			WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
-		CASE WHEN r.leased THEN CAST(? AS BINARY(16)) END, CASE WHEN r.leased THEN CAST(? AS SIGNED) END, r.leased,
-		CASE WHEN r.refused <> '' THEN {now} END, r.refused <> '', NULLIF(r.refused, ''),
-		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END,
-		SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
-		[[, (SELECT l.shard_key FROM {ledger} AS l WHERE l.key = UNHEX(r.k))]]
-	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]',
-		delay BIGINT PATH '$[3]', refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]',
-		start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
-	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
-
-// maxStatementBytes is how much one statement stores, except for a single message that is larger: the server refuses
-// statements above its max_allowed_packet, which is 16 MB by default on MariaDB, and 1 MB on many old servers.
-const maxStatementBytes = 1 << 19
-
-const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
-
 // StoreMessages stores the messages of a queue, and returns the highest seq. Package queue needs that number only for
 // its bounds, the seqs at which lookups by ordering key start. So StoreMessages saves the query and returns 0 if no
 // message has an ordering key.
@@ -89,12 +60,7 @@ func (Engine) StoreMessages(
 	return store.Get[int64](ctx, tx, lastSeq)
 }
 
-// StoreProbeMessage stores one message in a queue of its own.
-func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
-	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
-
-	return err
-}
+const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
 
 // insertMessages inserts messages, and halves the list until each part fits into maxStatementBytes or has one message.
 func insertMessages(
@@ -125,67 +91,33 @@ func insertMessages(
 	return tx.Run(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 }
 
-// MaxMessageSize returns the server's packet size, less a sixteenth for the rest of the statement. The server closes
-// the connection when it gets a larger packet, which would look like an outage.
-func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
-	bytes, err = store.Get[int](ctx, tx, `SELECT @@max_allowed_packet`)
-	setting = "max_allowed_packet"
+// storeMessages cuts the messages out of one binary argument, and takes the other columns from a list, whose rows are
+// in order. It needs CONVERT: with CAST, MariaDB would count the argument's characters instead of its bytes.
+const storeMessages = `INSERT INTO {payloads}
+		("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before,
+		message[[, shard_key]])
+	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
+		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND
+			WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
+		CASE WHEN r.leased THEN CAST(? AS BINARY(16)) END, CASE WHEN r.leased THEN CAST(? AS SIGNED) END, r.leased,
+		CASE WHEN r.refused <> '' THEN {now} END, r.refused <> '', NULLIF(r.refused, ''),
+		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END,
+		SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
+		[[, (SELECT l.shard_key FROM {ledger} AS l WHERE l.key = UNHEX(r.k))]]
+	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]',
+		delay BIGINT PATH '$[3]', refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]',
+		start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
+	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
 
-	if isVitess(tx) { // a hexadecimal literal has twice the size of its value
-		bytes = min(bytes, maxVitessPacket) / 2
-		setting += ", of which Vitess uses half, and at most 8 MiB"
-	}
-
-	return bytes - bytes/16, setting, err
-}
-
-// checkSize returns an error if a value is larger than the server takes.
-func (e Engine) checkSize(ctx context.Context, tx *store.Tx, value []byte) error {
-	if len(value) <= maxStatementBytes {
-		return nil
-	}
-
-	most, setting, err := e.MaxMessageSize(ctx, tx)
-	if err == nil && len(value) > most {
-		err = fmt.Errorf("%d bytes exceed the server's limit: raise its %s", len(value), setting)
-	}
+// StoreProbeMessage stores one message in a queue of its own.
+func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
 
 	return err
 }
 
 // RepairNumbering does nothing: AUTO_INCREMENT always continues above the existing rows.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
-
-const (
-	// newAttempt is true if a fetch counts as an attempt. It does not count if it takes over a lease that expired
-	// before the last outage ended. The argument is the time since that outage.
-	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
-	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
-		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
-	// leaseFetched sets attempts and last_error first: they read the old owner and due_at, and MySQL sets columns one
-	// after another.
-	leaseFetched = `UPDATE {rows}
-		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
-			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
-)
-
-var (
-	// findDue takes no locks; lockDue then locks the rows that it has found. A locking scan would be slow, because it
-	// stops only at a row that exists. While an old snapshot is open, such a scan would read a page for the obsolete
-	// index entry of each recent lease on its way. findDue reads p.key, a column outside the index, which makes InnoDB
-	// check the range itself.
-	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
-		WHERE p.queue = ? AND p.due_at <= {now}
-			AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
-		ORDER BY p.due_at, p.seq LIMIT ?`
-	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
-			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
-			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
-			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
-			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false),
-			` + micros("p.due_at") + `, ` + micros("{now}") + `
-		FROM {rows} WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
-)
 
 // Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
 func (e Engine) Fetch(
@@ -250,6 +182,37 @@ func (e Engine) Fetch(
 	return f, err
 }
 
+var (
+	// findDue takes no locks; lockDue then locks the rows that it has found. A locking scan would be slow, because it
+	// stops only at a row that exists. While an old snapshot is open, such a scan would read a page for the obsolete
+	// index entry of each recent lease on its way. findDue reads p.key, a column outside the index, which makes InnoDB
+	// check the range itself.
+	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
+		WHERE p.queue = ? AND p.due_at <= {now}
+			AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
+		ORDER BY p.due_at, p.seq LIMIT ?`
+	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
+			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
+			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
+			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
+			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false),
+			` + micros("p.due_at") + `, ` + micros("{now}") + `
+		FROM {rows} WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
+)
+
+const (
+	// newAttempt is true if a fetch counts as an attempt. It does not count if it takes over a lease that expired
+	// before the last outage ended. The argument is the time since that outage.
+	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
+	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
+		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
+	// leaseFetched sets attempts and last_error first: they read the old owner and due_at, and MySQL sets columns one
+	// after another.
+	leaseFetched = `UPDATE {rows}
+		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
+			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
+)
+
 const due = `SELECT UNHEX(r.k) FROM {keys}
 	WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
 
@@ -306,6 +269,17 @@ func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (s
 	return tx.Keys(ctx, lockOwned, tokenList(stillOwned))
 }
 
+// HasMessage reports whether a message is stored, and locks it if lock is set. On sharded tables, tx must have a shard
+// key.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
+	query := `SELECT true FROM {payloads} WHERE "key" = ?[[ AND shard_key = ?]]`
+	if lock {
+		query += ` FOR UPDATE`
+	}
+
+	return store.Get[bool](ctx, tx, query, routedArgs(tx, key[:])...)
+}
+
 const (
 	recordFinished = `UPDATE {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
@@ -330,21 +304,13 @@ func (e Engine) Finish(
 	return gone, err
 }
 
-// If a message's event is already processed, only its outputs remain to be published. Such a message becomes a dead
-// letter if its outcome is [queue.Undeliverable], and is retried after any other outcome.
-const (
-	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
-		WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
-	// MySQL assigns columns from left to right, so release reads no column after it has set it, and sets due_at last.
-	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
-		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
-		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
-		p.rejected = ` + outcome + ` = 'rejected',
-		p.last_error = COALESCE(NULLIF(r.error, ''), p.last_error,
-			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END),
-		p.due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + INTERVAL r.delay MICROSECOND
-			WHEN ` + outcome + ` = 'returned' THEN LEAST({now}, COALESCE(l.received_at, {now})) END`
-)
+const deleteMessages = `DELETE p FROM {keys}
+	STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
+
+// DeleteMessages deletes stored messages.
+func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.Run(ctx, deleteMessages, keyList(keys))
+}
 
 // Release ends leases of messages that are not done.
 func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
@@ -365,4 +331,33 @@ func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.C
 	return released, tx.Run(ctx, release, list(completions, func(c queue.Completion) []any {
 		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err)
 	}))
+}
+
+// If a message's event is already processed, only its outputs remain to be published. Such a message becomes a dead
+// letter if its outcome is [queue.Undeliverable], and is retried after any other outcome.
+const (
+	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
+		WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
+	// MySQL assigns columns from left to right, so release reads no column after it has set it, and sets due_at last.
+	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
+		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
+		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
+		p.rejected = ` + outcome + ` = 'rejected',
+		p.last_error = COALESCE(NULLIF(r.error, ''), p.last_error,
+			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END),
+		p.due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + INTERVAL r.delay MICROSECOND
+			WHEN ` + outcome + ` = 'returned' THEN LEAST({now}, COALESCE(l.received_at, {now})) END`
+)
+
+// WriteHistories writes history records to the end of stored messages. It skips a message whose row, with its other
+// columns, would no longer fit into a packet. It allows 16384 bytes for these columns.
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
+	return tx.Run(ctx,
+		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
+		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
+		list(writes, func(w queue.HistoryWrite) []any {
+			return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)}
+		}))
 }

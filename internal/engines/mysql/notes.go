@@ -46,11 +46,17 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 	return nil
 }
 
-// CurrentSchema returns the connection's database.
-func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
-	if tx.Shard != "" { // DATABASE() would include the shard
-		return serverOf(tx).keyspace.name, nil
-	}
+// Pause writes a row for the consumer to the upkeep table. The row has an owner, so Duties does not list it. REPLACE
+// needs the DELETE privilege, so a user who could not resume the consumer cannot pause it either.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
+	return tx.Run(ctx,
+		`REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`,
+		consumer, record)
+}
 
-	return store.Get[string](ctx, tx, `SELECT COALESCE(DATABASE(), '')`)
+const paused = `SELECT SUBSTRING(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Paused returns the paused consumers. The upkeep table that it reads is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }

@@ -8,20 +8,23 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // This file decides which message of an ordering key is due. A key's bound is a seq before which the key has only dead
 // letters and requeued messages. Package queue remembers the bounds, so that lookups can start there.
 
-// lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
-const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers}
-	ON DUPLICATE KEY UPDATE ends_at = NULL`
-
-// serverRun returns a text that changes when the server restarts or another server takes over; package queue then
-// forgets its bounds. The low 24 bits of UUID_SHORT are a counter, and the other bits hold the server's id and start
-// time. An overflow of the counter changes the text too, which only resets the bounds.
-const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
+// OrderingKeys returns the ordering keys of stored messages.
+func (Engine) OrderingKeys(
+	ctx context.Context, tx *store.Tx, keys []identity.Key,
+) (order []store.OrderingKey, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
+		`SELECT DISTINCT p.ordering_key FROM {keys}
+			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+			WHERE p.ordering_key IS NOT NULL`,
+		keyList(keys))
+}
 
 // LockOrder uses row locks, because MySQL's named locks last for the session instead of the transaction. It returns
 // serverRun.
@@ -33,56 +36,14 @@ func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string,
 	return store.Get[string](ctx, tx, serverRun)
 }
 
-// head is the first message of an ordering key, among either its requeued messages or its other messages.
-type head struct {
-	key      store.OrderingKey
-	requeued bool
-	row      rowID
-	due      bool // the message is due or leased
-	blocked  bool // a dead letter blocks the message's ordering key
-}
+// lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
+const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers}
+	ON DUPLICATE KEY UPDATE ends_at = NULL`
 
-const (
-	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
-	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.key, p.due_at IS NOT NULL,
-			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking)
-				WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
-		FROM {payloads} AS p FORCE INDEX (key_order)
-		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
-
-	// maxHeadQueries limits a statement, since each query in it opens the table again.
-	maxHeadQueries = 64
-)
-
-// findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index
-// entries of finished messages, which InnoDB keeps while an older snapshot is open.
-func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
-	var queries []string
-	for i, key := range keys {
-		firstRequeued := fmt.Sprintf(headQuery, key, true, "")
-		firstOther := fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i]))
-		queries = append(queries, firstRequeued, firstOther)
-	}
-
-	for chunk := range slices.Chunk(queries, maxHeadQueries) {
-		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, h *head) error {
-			return rows.Scan(&h.key, &h.requeued, &h.row.seq, &h.row.key, &h.due, &h.blocked)
-		}, strings.Join(chunk, " UNION ALL "))
-		if err != nil {
-			return nil, err
-		}
-
-		heads = append(heads, found...)
-	}
-
-	return heads, nil
-}
-
-const (
-	hasDue = `SELECT true FROM {payloads} AS p FORCE INDEX (turn)
-		WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
-	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
-)
+// serverRun returns a text that changes when the server restarts or another server takes over; package queue then
+// forgets its bounds. The low 24 bits of UUID_SHORT are a counter, and the other bits hold the server's id and start
+// time. An overflow of the counter changes the text too, which only resets the bounds.
+const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
 
 // MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
 // it. It returns the keys' new bounds.
@@ -131,6 +92,57 @@ func (Engine) MakeDue(
 	return newBounds, err
 }
 
+const (
+	hasDue = `SELECT true FROM {payloads} AS p FORCE INDEX (turn)
+		WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
+	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
+)
+
+// head is the first message of an ordering key, among either its requeued messages or its other messages.
+type head struct {
+	key      store.OrderingKey
+	requeued bool
+	row      rowID
+	due      bool // the message is due or leased
+	blocked  bool // a dead letter blocks the message's ordering key
+}
+
+// findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index
+// entries of finished messages, which InnoDB keeps while an older snapshot is open.
+func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
+	var queries []string
+	for i, key := range keys {
+		firstRequeued := fmt.Sprintf(headQuery, key, true, "")
+		firstOther := fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i]))
+		queries = append(queries, firstRequeued, firstOther)
+	}
+
+	for chunk := range slices.Chunk(queries, maxHeadQueries) {
+		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, h *head) error {
+			return rows.Scan(&h.key, &h.requeued, &h.row.seq, &h.row.key, &h.due, &h.blocked)
+		}, strings.Join(chunk, " UNION ALL "))
+		if err != nil {
+			return nil, err
+		}
+
+		heads = append(heads, found...)
+	}
+
+	return heads, nil
+}
+
+const (
+	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
+	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.key, p.due_at IS NOT NULL,
+			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking)
+				WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
+		FROM {payloads} AS p FORCE INDEX (key_order)
+		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
+
+	// maxHeadQueries limits a statement, since each query in it opens the table again.
+	maxHeadQueries = 64
+)
+
 // MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. It finds them without
 // locks first, because handlers may have locked the leased messages. If a message's due_at is in the future, that time
 // moves to not_before, so that the message keeps the rest of its delay.
@@ -149,3 +161,18 @@ func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.Orderin
 		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL
 		WHERE p.owner IS NULL`)
 }
+
+// Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
+func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.Run(ctx, `UPDATE {keys}
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
+		keyList(keys))
+}
+
+const (
+	never = `'9999-12-31 23:59:59'` // store.Never
+
+	// isBlocking is true for a dead letter p that blocks its ordering key.
+	isBlocking = `p.not_before = ` + never
+)

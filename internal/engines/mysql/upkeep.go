@@ -99,3 +99,12 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 		WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
+
+// CurrentSchema returns the connection's database.
+func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
+	if tx.Shard != "" { // DATABASE() would include the shard
+		return serverOf(tx).keyspace.name, nil
+	}
+
+	return store.Get[string](ctx, tx, `SELECT COALESCE(DATABASE(), '')`)
+}

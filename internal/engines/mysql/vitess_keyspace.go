@@ -30,6 +30,42 @@ type keyspace struct {
 // keyspaceTTL is how long it takes to notice a change of the VSchema.
 const keyspaceTTL = 5 * time.Second
 
+// checkedKeyspace returns the keyspace, or an error if its setup is unsafe. It returns nil if the server is not Vitess.
+func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey bool) (*keyspace, error) {
+	found, err := inspectServer(ctx, conn)
+	if err != nil || found.keyspace == nil {
+		return nil, err
+	}
+
+	if err := found.keyspace.check(conn.Tables, hasShardKey); err != nil {
+		return nil, err
+	}
+
+	return found.keyspace, nil
+}
+
+// check fails unless a claim and its effect are certain to commit together.
+func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
+	switch {
+	case k.sharded && !hasShardKey:
+		return unsafeSetup(
+			"the Vitess keyspace %q is sharded, so a claim and its effect could commit on different shards: "+
+				"use inbox.WithShardKey, or --shard-key with inbox migrate", k.name)
+	case hasShardKey && (k.name == "" || strings.TrimSuffix(k.target, "@primary") != k.name):
+		return unsafeSetup("the database in the DSN is %q, but WithShardKey needs the keyspace of the inbox's tables",
+			k.target)
+	case k.sharded && k.transactionMode != "single":
+		return unsafeSetup("transaction_mode is %q, so a transaction could commit on only some of its shards: "+
+			"start vtgate with --transaction-mode=single, or add transaction_mode=single to the DSN", k.transactionMode)
+	case k.sharded && k.vindex == "":
+		return unsafeSetup(
+			"the VSchema of keyspace %q must give the tables %s one and the same vindex, on the column shard_key: "+
+				"add the output of inbox schema --shard-key", k.name, strings.Join(t.All(), ", "))
+	default:
+		return nil
+	}
+}
+
 func unsafeSetup(format string, args ...any) error {
 	return fmt.Errorf("%w: %s (see docs/scale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...))
 }
@@ -83,99 +119,6 @@ func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vi
 	}
 
 	return vindex, nil
-}
-
-// check fails unless a claim and its effect are certain to commit together.
-func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
-	switch {
-	case k.sharded && !hasShardKey:
-		return unsafeSetup(
-			"the Vitess keyspace %q is sharded, so a claim and its effect could commit on different shards: "+
-				"use inbox.WithShardKey, or --shard-key with inbox migrate", k.name)
-	case hasShardKey && (k.name == "" || strings.TrimSuffix(k.target, "@primary") != k.name):
-		return unsafeSetup("the database in the DSN is %q, but WithShardKey needs the keyspace of the inbox's tables",
-			k.target)
-	case k.sharded && k.transactionMode != "single":
-		return unsafeSetup("transaction_mode is %q, so a transaction could commit on only some of its shards: "+
-			"start vtgate with --transaction-mode=single, or add transaction_mode=single to the DSN", k.transactionMode)
-	case k.sharded && k.vindex == "":
-		return unsafeSetup(
-			"the VSchema of keyspace %q must give the tables %s one and the same vindex, on the column shard_key: "+
-				"add the output of inbox schema --shard-key", k.name, strings.Join(t.All(), ", "))
-	default:
-		return nil
-	}
-}
-
-// checkedKeyspace returns the keyspace, or an error if its setup is unsafe. It returns nil if the server is not Vitess.
-func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey bool) (*keyspace, error) {
-	found, err := inspectServer(ctx, conn)
-	if err != nil || found.keyspace == nil {
-		return nil, err
-	}
-
-	if err := found.keyspace.check(conn.Tables, hasShardKey); err != nil {
-		return nil, err
-	}
-
-	return found.keyspace, nil
-}
-
-// ListShards returns the names of the keyspace's shards, or one shard without a name if the server is not Vitess.
-func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []string, err error) {
-	k, err := checkedKeyspace(ctx, conn, true)
-	if k == nil {
-		return []string{""}, err
-	}
-
-	rows, err := queryTexts(ctx, conn, `SHOW VITESS_SHARDS`)
-	for _, row := range rows {
-		if name, ok := strings.CutPrefix(row[0], k.name+"/"); ok {
-			names = append(names, name)
-		}
-	}
-
-	if err == nil && len(names) == 0 {
-		err = fmt.Errorf("the keyspace %q has no shards", k.name)
-	}
-
-	return names, err
-}
-
-// LocateKeys returns the name of each key's shard. It queries the vindex, see
-// https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
-func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []store.ShardKey) ([]string, error) {
-	k, err := checkedKeyspace(ctx, conn, true)
-	if k == nil {
-		return make([]string, len(keys)), err
-	}
-
-	args := make([]any, len(keys))
-	for i, key := range keys {
-		args[i] = key
-	}
-
-	rows, err := queryTexts(ctx, conn,
-		`SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`,
-		args...)
-	if err != nil {
-		return nil, err
-	}
-
-	shards := make(map[string]string)
-	for _, row := range rows {
-		shards[row[0]] = row[1]
-	}
-
-	names := make([]string, len(keys))
-	for i, key := range keys {
-		names[i] = shards[fmt.Sprint(key)]
-		if names[i] == "" {
-			return nil, unsafeSetup("the vindex %q maps a shard key of type %T to no shard", k.vindex, key)
-		}
-	}
-
-	return names, nil
 }
 
 // queryTexts returns all rows of a query. NULL is "".

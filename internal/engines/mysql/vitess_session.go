@@ -3,10 +3,6 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -150,92 +146,3 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) e
 
 // onlyReads reports whether limits are those of one of the inbox's plain reads: no writes, shard key or timeouts.
 func onlyReads(limits *store.Limits) bool { return limits != nil && *limits == store.Limits{} }
-
-// inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and
-// other sessions prepare a SELECT on the first shard, which then joins the transaction. Hexadecimal literals need no
-// escaping.
-func inlineArguments(statement string, args []any) (string, error) {
-	parts := strings.Split(statement, "?")
-	if len(parts) != len(args)+1 {
-		return "", fmt.Errorf("the statement has %d placeholders and %d arguments", len(parts)-1, len(args))
-	}
-
-	inlined := []byte(parts[0])
-
-	for i, arg := range args {
-		value, err := driver.DefaultParameterConverter.ConvertValue(arg)
-		if err != nil {
-			return "", err
-		}
-
-		switch value.(type) {
-		case int64, bool:
-			inlined = fmt.Append(inlined, value)
-		case string:
-			inlined = fmt.Appendf(inlined, "_utf8mb4 X'%x'", value)
-		case []byte:
-			inlined = fmt.Appendf(inlined, "X'%x'", value)
-		default:
-			return "", fmt.Errorf("argument %d has the unsupported type %T", i+1, arg)
-		}
-
-		inlined = append(inlined, parts[i+1]...)
-	}
-
-	return string(inlined), nil
-}
-
-// maxVitessPacket is the default of --grpc-max-message-size, which limits a statement and a result that is not
-// streamed.
-const maxVitessPacket = 16 << 20
-
-// withStreaming runs queries whose results may exceed maxVitessPacket.
-func withStreaming(ctx context.Context, tx *store.Tx, fn func() error) error {
-	if !isVitess(tx) {
-		return fn()
-	}
-
-	if tx.Inline == nil { // a prepared statement's streamed result can arrive malformed
-		tx.Inline = inlineArguments
-		defer func() { tx.Inline = nil }()
-	}
-
-	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`,
-		`SET workload = @inbox_workload`, fn)
-}
-
-// IsBackendLost reports whether Vitess has lost its connection to a shard. It has to read the error's text: Vitess uses
-// the numbers 1105 and 1317 for an unavailable shard, and also for a statement that it cannot plan or that writes to a
-// second shard.
-func (e Engine) IsBackendLost(err error) bool {
-	switch errorNumber(err) {
-	case 2002, 2003, 2006, 2013: // the tablet cannot connect to MySQL, or has lost its connection
-		return true
-	case 1053, 1105, 1290, 1317:
-		text := e.Redact(err).Error()
-		has := func(part string) bool { return strings.Contains(text, part) }
-
-		return has("VT15001") || has("VT09032") || (has(".primary: ") && !has("code = InvalidArgument"))
-	default:
-		return false
-	}
-}
-
-// Redact cuts an error where a tablet begins to quote the statement.
-func (Engine) Redact(err error) error {
-	for _, mark := range []string{`: Sql: "`, ` during query: `} {
-		if text, _, found := strings.Cut(err.Error(), mark); found {
-			err = redactedError{errors.New(text), err}
-		}
-	}
-
-	return err
-}
-
-type redactedError struct {
-	error
-
-	cause error
-}
-
-func (e redactedError) Unwrap() error { return e.cause }

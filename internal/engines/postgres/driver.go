@@ -3,7 +3,6 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"reflect"
 	"sync"
@@ -11,46 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// SQLSTATE codes, https://www.postgresql.org/docs/current/errcodes-appendix.html.
-var meanings = map[string]store.Meaning{
-	"40001": store.Conflict, // serialization_failure
-	"40P01": store.Conflict, // deadlock_detected
-	"55P03": store.Locked,   // lock_not_available
-	"57014": store.Canceled, // query_canceled
-
-	// check_violation; the inbox's tables have no constraints except the bounds of partitions.
-	"23514": store.Rerouted,
-	"42501": store.Forbidden, // insufficient_privilege
-	"42P01": store.Missing,   // undefined_table
-	"42703": store.Missing,   // undefined_column
-	"3F000": store.Missing,   // invalid_schema_name
-	"08P01": store.Other,     // protocol_violation: a wrong number of parameters, or PgBouncer has ended the connection
-
-	// configuration_limit_exceeded: the statement itself needs too much, such as temporary files.
-	"53400": store.Other,
-	"53100": store.DiskFull,   // disk_full
-	"26000": store.Unprepared, // invalid_sql_statement_name
-	"42P05": store.Unprepared, // duplicate_prepared_statement
-	"25006": store.Outage,     // read_only_sql_transaction: the server is no longer, or not yet, the primary
-
-	// Classes: connection exception, insufficient resources, operator intervention (such as a shutdown), system error.
-	"08": store.Outage, "53": store.Outage, "57": store.Outage, "58": store.Outage,
-}
-
-// ClassifyError derives an error's meaning from the SQLSTATE, which the errors of lib/pq and pgx provide.
-func (Engine) ClassifyError(err error) store.Meaning {
-	var coded interface{ SQLState() string }
-	if !errors.As(err, &coded) || len(coded.SQLState()) != 5 {
-		return store.Other
-	}
-
-	state := coded.SQLState()
-	if meaning, ok := meanings[state]; ok {
-		return meaning
-	}
-
-	return meanings[state[:2]]
-}
+const (
+	libPQ     = "github.com/lib/pq"
+	pgxStdlib = "github.com/jackc/pgx/v5/stdlib"
+)
 
 // DescribeDriver recognises lib/pq and pgx.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
@@ -66,11 +29,6 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	}
 }
 
-const (
-	libPQ     = "github.com/lib/pq"
-	pgxStdlib = "github.com/jackc/pgx/v5/stdlib"
-)
-
 // CheckDriver reports a weakness if it cannot find the connection's interrupter or transaction status.
 func (e Engine) CheckDriver(driverConn any) string {
 	switch {
@@ -82,30 +40,6 @@ func (e Engine) CheckDriver(driverConn any) string {
 	default:
 		return ""
 	}
-}
-
-// LacksCode returns false. A server error's code is always readable, because the method SQLState is public API of both
-// drivers.
-func (Engine) LacksCode(error) bool { return false }
-
-// Interrupter returns what to close to end a running statement: the connection of lib/pq, or the socket of pgx. When
-// its socket is closed, pgx asks the server to cancel the statement.
-func (Engine) Interrupter(driverConn any) io.Closer {
-	v := reflect.ValueOf(driverConn)
-	if store.PackageOf(driverConn) != libPQ {
-		v = pgConnOf(v)
-		if v.IsValid() {
-			v = callGetter(v.MethodByName("Conn"))
-		}
-	}
-
-	if !v.IsValid() {
-		return nil
-	}
-
-	closer, _ := v.Interface().(io.Closer)
-
-	return closer
 }
 
 // The statuses of a connection. See ReadyForQuery in
@@ -161,6 +95,126 @@ func statusOf(driverConn any) func() byte {
 	return nil
 }
 
+// IsBusy reports whether pgx has an open result. No other driver knows that in every case.
+func (Engine) IsBusy(driverConn any) (busy, known bool) {
+	if v := pgConnOf(reflect.ValueOf(driverConn)); v.IsValid() {
+		if conn, ok := v.Interface().(interface{ IsBusy() bool }); ok {
+			return conn.IsBusy(), true
+		}
+	}
+
+	return false, false
+}
+
+// Interrupter returns what to close to end a running statement: the connection of lib/pq, or the socket of pgx. When
+// its socket is closed, pgx asks the server to cancel the statement.
+func (Engine) Interrupter(driverConn any) io.Closer {
+	v := reflect.ValueOf(driverConn)
+	if store.PackageOf(driverConn) != libPQ {
+		v = pgConnOf(v)
+		if v.IsValid() {
+			v = callGetter(v.MethodByName("Conn"))
+		}
+	}
+
+	if !v.IsValid() {
+		return nil
+	}
+
+	closer, _ := v.Interface().(io.Closer)
+
+	return closer
+}
+
+// HangUp closes pgx's underlying connection. Closing the driver's connection might only return it to a pgxpool, which
+// would hand it out again.
+func (Engine) HangUp(ctx context.Context, driverConn any) {
+	if v := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
+		if conn, ok := v.Interface().(interface {
+			Close(ctx context.Context) error
+		}); ok {
+			_ = conn.Close(ctx)
+		}
+	}
+}
+
+// sendWithSpare runs a statement and, in the same round trip, sets a savepoint for later use (see [store.SpareKeeper]).
+// It calls the public API of pgx v5 by reflection, so that this package depends on no driver:
+//
+//	batch := new(pgx.Batch)
+//	batch.Queue(statement, args...)
+//	batch.Queue(setSpare)
+//	results := driverConn.Conn().SendBatch(ctx, batch)
+//	tag, err := results.Exec()
+//	return tag.RowsAffected(), cmp.Or(err, results.Close())
+func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
+	send := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
+	batch := reflect.New(send.Type().In(1).Elem())
+
+	queue := batch.MethodByName("Queue")
+	queue.CallSlice([]reflect.Value{reflect.ValueOf(statement), reflect.ValueOf(args)})
+	queue.Call([]reflect.Value{reflect.ValueOf(setSpare)})
+
+	results := send.Call([]reflect.Value{reflect.ValueOf(ctx), batch})[0]
+	answer := results.MethodByName("Exec").Call(nil)
+
+	err, _ = answer[1].Interface().(error)
+	closeErr := results.Interface().(io.Closer).Close()
+
+	err = cmp.Or(err, closeErr)
+	if err != nil {
+		return 0, err
+	}
+
+	return answer[0].Interface().(commandTag).RowsAffected(), nil
+}
+
+type commandTag interface{ RowsAffected() int64 }
+
+// hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does
+// not, the savepoint that sendWithSpare would set costs a round trip of its own.
+func hasBatchAPI(driverConn any) bool {
+	t := reflect.TypeOf(driverConn)
+
+	has, ok := batchAPIs.Load(t)
+	if !ok {
+		has = checkBatchAPI(t)
+		batchAPIs.Store(t, has)
+	}
+
+	return has.(bool)
+}
+
+// batchAPIs caches hasBatchAPI by the type of the driver's connection.
+var batchAPIs sync.Map
+
+func checkBatchAPI(driverConn reflect.Type) bool {
+	// The first parameter is the receiver, except for the methods of an interface.
+	conn, ok := driverConn.MethodByName("Conn")
+	if !ok || conn.Type.NumIn() != 1 || conn.Type.NumOut() != 1 {
+		return false
+	}
+
+	send, ok := conn.Type.Out(0).MethodByName("SendBatch")
+	if !ok || send.Type.NumIn() != 3 || send.Type.NumOut() != 1 ||
+		send.Type.In(1) != reflect.TypeFor[context.Context]() || send.Type.In(2).Kind() != reflect.Pointer {
+		return false
+	}
+
+	queue, ok := send.Type.In(2).MethodByName("Queue")
+	if !ok || !queue.Type.IsVariadic() || queue.Type.NumIn() != 3 ||
+		queue.Type.In(1) != reflect.TypeFor[string]() || queue.Type.In(2) != reflect.TypeFor[[]any]() {
+		return false
+	}
+
+	results := send.Type.Out(0)
+	exec, ok := results.MethodByName("Exec")
+
+	return ok && results.Kind() == reflect.Interface && results.Implements(reflect.TypeFor[io.Closer]()) &&
+		exec.Type.NumIn() == 0 && exec.Type.NumOut() == 2 && exec.Type.Out(1) == reflect.TypeFor[error]() &&
+		exec.Type.Out(0).Implements(reflect.TypeFor[commandTag]())
+}
+
 // pgConnOf returns pgx's connection to the server, or the zero Value for any other driver.
 func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
 	known, ok := pgConnGetters.Load(driverConn.Type())
@@ -192,127 +246,6 @@ func findPgConnGetters(driverConn reflect.Type) []reflect.Value {
 	}
 
 	return nil
-}
-
-// IsBusy reports whether pgx has an open result. No other driver knows that in every case.
-func (Engine) IsBusy(driverConn any) (busy, known bool) {
-	if v := pgConnOf(reflect.ValueOf(driverConn)); v.IsValid() {
-		if conn, ok := v.Interface().(interface{ IsBusy() bool }); ok {
-			return conn.IsBusy(), true
-		}
-	}
-
-	return false, false
-}
-
-var _ store.IdleLimiter = Engine{}
-
-// Ping sends an empty statement. The Ping of lib/pq would break a running COPY, whereas its Query refuses to run then.
-func (Engine) Ping(ctx context.Context, conn store.IdleConn) error {
-	if conn.DriverPackage() != libPQ {
-		return conn.Ping(ctx)
-	}
-
-	_, err := conn.Query(ctx, ";")
-
-	return err
-}
-
-// LiftIdleLimit sets the longest limit rather than 0 (no limit), because the claim's statement takes 0 as unset and
-// applies the inbox's limit. TCP keepalives then find a vanished host in about a minute, unless a proxy answers them.
-func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
-	return tx.Run(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
-		set_config('tcp_keepalives_idle', '30', true), set_config('tcp_keepalives_interval', '10', true),
-		set_config('tcp_keepalives_count', '3', true)`)
-}
-
-// HangUp closes pgx's underlying connection. Closing the driver's connection might only return it to a pgxpool, which
-// would hand it out again.
-func (Engine) HangUp(ctx context.Context, driverConn any) {
-	if v := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
-		if conn, ok := v.Interface().(interface {
-			Close(ctx context.Context) error
-		}); ok {
-			_ = conn.Close(ctx)
-		}
-	}
-}
-
-// batchAPIs caches hasBatchAPI by the type of the driver's connection.
-var batchAPIs sync.Map
-
-// hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does
-// not, the savepoint that sendWithSpare would set costs a round trip of its own.
-func hasBatchAPI(driverConn any) bool {
-	t := reflect.TypeOf(driverConn)
-
-	has, ok := batchAPIs.Load(t)
-	if !ok {
-		has = checkBatchAPI(t)
-		batchAPIs.Store(t, has)
-	}
-
-	return has.(bool)
-}
-
-func checkBatchAPI(driverConn reflect.Type) bool {
-	// The first parameter is the receiver, except for the methods of an interface.
-	conn, ok := driverConn.MethodByName("Conn")
-	if !ok || conn.Type.NumIn() != 1 || conn.Type.NumOut() != 1 {
-		return false
-	}
-
-	send, ok := conn.Type.Out(0).MethodByName("SendBatch")
-	if !ok || send.Type.NumIn() != 3 || send.Type.NumOut() != 1 ||
-		send.Type.In(1) != reflect.TypeFor[context.Context]() || send.Type.In(2).Kind() != reflect.Pointer {
-		return false
-	}
-
-	queue, ok := send.Type.In(2).MethodByName("Queue")
-	if !ok || !queue.Type.IsVariadic() || queue.Type.NumIn() != 3 ||
-		queue.Type.In(1) != reflect.TypeFor[string]() || queue.Type.In(2) != reflect.TypeFor[[]any]() {
-		return false
-	}
-
-	results := send.Type.Out(0)
-	exec, ok := results.MethodByName("Exec")
-
-	return ok && results.Kind() == reflect.Interface && results.Implements(reflect.TypeFor[io.Closer]()) &&
-		exec.Type.NumIn() == 0 && exec.Type.NumOut() == 2 && exec.Type.Out(1) == reflect.TypeFor[error]() &&
-		exec.Type.Out(0).Implements(reflect.TypeFor[commandTag]())
-}
-
-type commandTag interface{ RowsAffected() int64 }
-
-// sendWithSpare runs a statement and, in the same round trip, sets a savepoint for later use (see [store.SpareKeeper]).
-// It calls the public API of pgx v5 by reflection, so that this package depends on no driver:
-//
-//	batch := new(pgx.Batch)
-//	batch.Queue(statement, args...)
-//	batch.Queue(setSpare)
-//	results := driverConn.Conn().SendBatch(ctx, batch)
-//	tag, err := results.Exec()
-//	return tag.RowsAffected(), cmp.Or(err, results.Close())
-func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
-	send := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
-	batch := reflect.New(send.Type().In(1).Elem())
-
-	queue := batch.MethodByName("Queue")
-	queue.CallSlice([]reflect.Value{reflect.ValueOf(statement), reflect.ValueOf(args)})
-	queue.Call([]reflect.Value{reflect.ValueOf(setSpare)})
-
-	results := send.Call([]reflect.Value{reflect.ValueOf(ctx), batch})[0]
-	answer := results.MethodByName("Exec").Call(nil)
-
-	err, _ = answer[1].Interface().(error)
-	closeErr := results.Interface().(io.Closer).Close()
-
-	err = cmp.Or(err, closeErr)
-	if err != nil {
-		return 0, err
-	}
-
-	return answer[0].Interface().(commandTag).RowsAffected(), nil
 }
 
 // callGetter returns the result of a method without parameters, or the zero Value if the method has another signature.

@@ -113,38 +113,3 @@ func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings
 		WHERE name IN ('lock_timeout', 'statement_timeout', 'transaction_timeout')`)
 }
-
-// escaped escapes a quoted array element. See https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO.
-var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
-
-// columnArrays returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but
-// all send text alike.
-func columnArrays[T any](rows []T, columns int, row func(T) []string) []any {
-	literals := make([]strings.Builder, columns)
-
-	for n, r := range rows {
-		for i, value := range row(r) {
-			separator := `","`
-			if n == 0 {
-				const longestGuess, punctuation = 64, 4
-
-				separator = `{"`
-				literals[i].Grow(len(rows) * (min(len(value), longestGuess) + punctuation))
-			}
-
-			_, _ = literals[i].WriteString(separator)
-			_, _ = literals[i].WriteString(escaped.Replace(value))
-		}
-	}
-
-	args := make([]any, columns)
-	for i := range literals {
-		args[i] = "{}"
-		if len(rows) > 0 {
-			_, _ = literals[i].WriteString(`"}`)
-			args[i] = literals[i].String()
-		}
-	}
-
-	return args
-}

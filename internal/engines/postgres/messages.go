@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"fmt"
 	"strconv"
 	"time"
@@ -11,33 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
-
-// tokenList returns the arguments for {owned}.
-func tokenList(tokens []store.Token) []any {
-	return columnArrays(tokens, 3, func(t store.Token) []string {
-		return []string{t.Key.String(), t.Owner.String(), strconv.FormatInt(t.Number, 10)}
-	})
-}
-
-const (
-	// storeEvents filters out known events, because ON CONFLICT would wait for a transaction that is processing such an
-	// event.
-	storeEvents = `WITH ` + limitLockWait + `, new AS (
-			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint)
-			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint
-			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[])
-				AS e (key, consumer, source, id, type, fingerprint)
-			WHERE (SELECT setting FROM limited) IS NOT NULL
-			AND e.key NOT IN (SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]))
-			ON CONFLICT (key) DO NOTHING RETURNING key
-		)
-		SELECT {keys}, ` + restoreLockWait + ` FROM new`
-)
-
-var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `,
-		` + isReplicated + `
-	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
@@ -55,25 +29,31 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 	return fresh, fresh.Add(keys)
 }
 
+const (
+	// storeEvents filters out known events, because ON CONFLICT would wait for a transaction that is processing such an
+	// event.
+	storeEvents = `WITH ` + limitLockWait + `, new AS (
+			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint)
+			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[])
+				AS e (key, consumer, source, id, type, fingerprint)
+			WHERE (SELECT setting FROM limited) IS NOT NULL
+			AND e.key NOT IN (SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]))
+			ON CONFLICT (key) DO NOTHING RETURNING key
+		)
+		SELECT {keys}, ` + restoreLockWait + ` FROM new`
+)
+
 // Unfinished tests whether the messages of events have to be stored again. That is so if an event has no stored
 // message, and either is unprocessed or still has outputs.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
 	return findOnRecord(ctx, tx, unfinished, keys)
 }
 
-const storeMessages = `WITH stored AS (INSERT INTO {payloads}
-		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
-	SELECT m.key, $1::uuid, NULLIF(m.ordering_key, 0),
-		CASE WHEN m.leased THEN clock_timestamp() + $4::bigint * interval '1 ms'
-			WHEN m.ordering_key = 0 AND m.refused = '' THEN now() + m.delay * interval '1 ms' END,
-		CASE WHEN m.leased THEN $2::uuid END, CASE WHEN m.leased THEN $3::bigint END, m.leased::int,
-		CASE WHEN m.refused <> '' THEN now() END, m.refused <> '', NULLIF(m.refused, ''),
-		CASE WHEN m.delay > 0 THEN now() + m.delay * interval '1 ms' END,
-		substring($5::bytea FROM m.start + 1 FOR m.size)
-	FROM unnest($6::uuid[], $7::bigint[], $8::boolean[], $9::bigint[], $10::text[], $11::int[], $12::int[])
-		WITH ORDINALITY AS m (key, ordering_key, leased, delay, refused, start, size, n)
-	ORDER BY m.n ON CONFLICT (key) DO NOTHING RETURNING seq)
-	SELECT COALESCE(max(seq), 0) FROM stored`
+var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `,
+		` + isReplicated + `
+	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
 // StoreMessages stores the messages of a queue.
 func (Engine) StoreMessages(
@@ -95,6 +75,20 @@ func (Engine) StoreMessages(
 
 	return store.Get[int64](ctx, tx, storeMessages, append(shared, args...)...)
 }
+
+const storeMessages = `WITH stored AS (INSERT INTO {payloads}
+		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
+	SELECT m.key, $1::uuid, NULLIF(m.ordering_key, 0),
+		CASE WHEN m.leased THEN clock_timestamp() + $4::bigint * interval '1 ms'
+			WHEN m.ordering_key = 0 AND m.refused = '' THEN now() + m.delay * interval '1 ms' END,
+		CASE WHEN m.leased THEN $2::uuid END, CASE WHEN m.leased THEN $3::bigint END, m.leased::int,
+		CASE WHEN m.refused <> '' THEN now() END, m.refused <> '', NULLIF(m.refused, ''),
+		CASE WHEN m.delay > 0 THEN now() + m.delay * interval '1 ms' END,
+		substring($5::bytea FROM m.start + 1 FOR m.size)
+	FROM unnest($6::uuid[], $7::bigint[], $8::boolean[], $9::bigint[], $10::text[], $11::int[], $12::int[])
+		WITH ORDINALITY AS m (key, ordering_key, leased, delay, refused, start, size, n)
+	ORDER BY m.n ON CONFLICT (key) DO NOTHING RETURNING seq)
+	SELECT COALESCE(max(seq), 0) FROM stored`
 
 // StoreProbeMessage stores one message in a queue of its own.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
@@ -120,6 +114,33 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 
 // MaxMessageSize returns 0: a value may have 1 GiB.
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
+
+// Fetch leases messages that are due. A second statement looks their events up, with the keys as arguments. A join with
+// the ledger would lock all partitions.
+func (Engine) Fetch(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
+) (f queue.Fetched, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due,
+			&f.Last.Seq, &f.Now)
+		f.Messages = append(f.Messages, m)
+
+		return err
+	}, fetch, queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due),
+		from.Seq, l.Outage.Milliseconds())
+	if err != nil {
+		return f, err
+	}
+
+	if len(f.Messages) == 0 {
+		f.Now, err = store.Get[store.Time](ctx, tx, clock)
+
+		return f, err
+	}
+
+	return f, readRecords(ctx, tx, f.Messages)
+}
 
 const (
 	// fetch needs MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins at
@@ -149,33 +170,6 @@ const (
 		FROM {ledger} WHERE key = ANY($1::uuid[])`
 	clock = `SELECT {clock}`
 )
-
-// Fetch leases messages that are due. A second statement looks their events up, with the keys as arguments. A join with
-// the ledger would lock all partitions.
-func (Engine) Fetch(
-	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
-) (f queue.Fetched, err error) {
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due,
-			&f.Last.Seq, &f.Now)
-		f.Messages = append(f.Messages, m)
-
-		return err
-	}, fetch, queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due),
-		from.Seq, l.Outage.Milliseconds())
-	if err != nil {
-		return f, err
-	}
-
-	if len(f.Messages) == 0 {
-		f.Now, err = store.Get[store.Time](ctx, tx, clock)
-
-		return f, err
-	}
-
-	return f, readRecords(ctx, tx, f.Messages)
-}
 
 // readRecords sets the fields of fetched messages that come from the ledger.
 func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) error {
@@ -234,6 +228,23 @@ func (Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (sto
 	return tx.Keys(ctx, lock, tokenList(tokens)...)
 }
 
+// HasMessage reports whether a message is stored.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
+	query := `SELECT true FROM {payloads} WHERE key = $1`
+	if lock {
+		query += ` FOR UPDATE`
+	}
+
+	return store.Get[bool](ctx, tx, query, key.String())
+}
+
+// Finish deletes messages and records their events as processed.
+func (Engine) Finish(
+	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
+) (store.Keys, error) {
+	return tx.Keys(ctx, finish, append(tokenList(tokens), keyList(published))...)
+}
+
 // finish compares the keys with arguments wherever it writes to the ledger, so that the planner can leave out other
 // partitions.
 const finish = `WITH gone AS (
@@ -246,11 +257,39 @@ const finish = `WITH gone AS (
 	)
 	SELECT {keys} FROM gone`
 
-// Finish deletes messages and records their events as processed.
-func (Engine) Finish(
-	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
-) (store.Keys, error) {
-	return tx.Keys(ctx, finish, append(tokenList(tokens), keyList(published))...)
+const (
+	deleteMessage  = `DELETE FROM {payloads} WHERE key = $1`
+	deleteMessages = `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]) RETURNING key)
+		SELECT {keys}, ` + restorePlanner + ` FROM gone`
+)
+
+// DeleteMessages deletes stored messages.
+func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	if len(keys) == 1 {
+		return tx.Run(ctx, deleteMessage, keys[0].String())
+	}
+
+	if err := tx.Run(ctx, useIndexesOnce); err != nil {
+		return err
+	}
+
+	return tx.Run(ctx, deleteMessages, keyList(keys))
+}
+
+// Release ends the leases of messages that are not done. If a message's event is already processed, only its outputs
+// remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
+// after any other outcome.
+func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
+	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
+		return []string{
+			c.Key.String(),
+			c.Owner.String(),
+			strconv.FormatInt(c.Number, 10),
+			string(c.Outcome),
+			strconv.FormatInt(c.Delay.Milliseconds(), 10),
+			c.Err,
+		}
+	})...)
 }
 
 const release = `WITH known AS MATERIALIZED (
@@ -275,99 +314,15 @@ const release = `WITH known AS MATERIALIZED (
 	)
 	SELECT {keys} FROM released`
 
-// Release ends the leases of messages that are not done. If a message's event is already processed, only its outputs
-// remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
-// after any other outcome.
-func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
-	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
-		return []string{
-			c.Key.String(),
-			c.Owner.String(),
-			strconv.FormatInt(c.Number, 10),
-			string(c.Outcome),
-			strconv.FormatInt(c.Delay.Milliseconds(), 10),
-			c.Err,
-		}
-	})...)
-}
-
-// lockOrder includes the ledger's name in each lock, so that inboxes do not wait for each other.
-const lockOrder = `SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint::text
-		|| left(count(pg_advisory_xact_lock(hashtext('{schema}.{:ledger}'), l.lock))::text, 0)
-	FROM unnest($1::int[]) AS l (lock)`
-
-// LockOrder takes advisory locks. It returns the server's start time, which reveals a restart or a failover.
-func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server string, err error) {
-	return store.Get[string](ctx, tx, lockOrder, numberList(locks)...)
-}
-
-// makeDue takes ordering keys and their bounds. A key's bound is a seq before which the key has only dead letters and
-// requeued messages, so lookups start there. A key's active message is the message that is due or leased.
-var makeDue = `WITH looked AS MATERIALIZED (
-		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active
-		FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
-	), made_due AS (
-		UPDATE {payloads} AS p SET due_at = GREATEST(now(), p.not_before) WHERE p.key = ANY(ARRAY(SELECT COALESCE(
-			(SELECT p.key FROM {payloads} AS p
-				WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NULL
-				ORDER BY p.due_at, p.seq LIMIT 1),
-			(SELECT p.key FROM {payloads} AS p
-				WHERE p.ordering_key = l.ordering_key AND p.dead_at IS NULL AND p.seq >= l.bound
-				ORDER BY p.seq LIMIT 1)) FROM looked AS l WHERE l.active IS NULL
-			AND (SELECT true FROM {payloads} AS p
-				WHERE p.ordering_key = l.ordering_key AND ` + isBlocking + ` LIMIT 1) IS NULL))
-		RETURNING p.ordering_key, {bound} AS bound
-	)
-	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`
-
-// activeMessageValue returns SQL that evaluates value for the due or leased message p of l.ordering_key. It searches
-// from l.bound on, and then among the requeued messages.
-func activeMessageValue(value string) string {
-	return `COALESCE(
-			(SELECT ` + value + ` FROM {payloads} AS p
-				WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound
-				ORDER BY p.seq LIMIT 1),
-			(SELECT ` + value + ` FROM {payloads} AS p
-				WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NOT NULL
-				ORDER BY p.due_at, p.seq LIMIT 1))`
-}
-
-func orderingKeyList(keys []store.OrderingKey, bounds []int64) []any {
-	return append(numberList(keys), numberList(bounds)...)
-}
-
-func numberList[N ~int | ~int64](numbers []N) []any {
-	return columnArrays(numbers, 1, func(n N) []string { return []string{strconv.FormatInt(int64(n), 10)} })
-}
-
-// MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
-// it. It returns the keys' new bounds.
-func (Engine) MakeDue(
-	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64,
-) (map[store.OrderingKey]int64, error) {
-	found := make(map[store.OrderingKey]int64)
-
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
-		var (
-			k   store.OrderingKey
-			seq int64
-		)
-
-		err := rows.Scan(&k, &seq)
-		found[k] = max(found[k], seq)
-
-		return err
-	}, makeDue, orderingKeyList(keys, bounds)...)
-}
-
-// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. If a message's due_at is
-// in the future, that time moves to not_before, so that the message keeps the rest of its delay.
-func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
+// WriteHistories writes history records to the end of stored messages. It finds each message's arguments by the
+// position of its key. LEAST is needed because, before PostgreSQL 14, substring allocates the requested length for a
+// compressed value, however short the value is.
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
-		`UPDATE {payloads} AS w
-		SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
-		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
-		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+`
-			FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`,
-		orderingKeyList(keys, bounds)...)
+		`UPDATE {payloads}
+		SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
+			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
+		columnArrays(writes, 3, func(w queue.HistoryWrite) []string {
+			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
+		})...)
 }

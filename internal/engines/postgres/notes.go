@@ -40,7 +40,22 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 		columnArrays(names, 1, func(name string) []string { return []string{name} })...)
 }
 
-// CurrentSchema returns the first schema of the search path that exists.
-func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
-	return store.Get[string](ctx, tx, `SELECT COALESCE(current_schema()::text, '')`)
+// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
+// Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would
+// also need the privilege to update, which a service may lack.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
+	if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer); err != nil {
+		return err
+	}
+
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+		VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`,
+		consumer, record)
+}
+
+const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Paused returns the paused consumers. The upkeep table that it reads is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }

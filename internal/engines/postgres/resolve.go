@@ -2,58 +2,44 @@ package postgres
 
 import (
 	"context"
-	"encoding/hex"
-	"strconv"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
-// WriteHistories writes history records to the end of stored messages. It finds each message's arguments by the
-// position of its key. LEAST is needed because, before PostgreSQL 14, substring allocates the requested length for a
-// compressed value, however short the value is.
-func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	return tx.Run(ctx,
-		`UPDATE {payloads}
-		SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
-			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
-		columnArrays(writes, 3, func(w queue.HistoryWrite) []string {
-			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
-		})...)
+// Requeue makes dead letters and waiting retries due.
+func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `WITH requeued AS (
+			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL,
+				attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+				due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN now() END,
+				requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+			WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > now()
+				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > now()) RETURNING key
+		)
+		SELECT {keys} FROM requeued`, keyList(keys))
 }
 
-const (
-	never = `'9999-12-31 23:59:59+00'` // store.Never
-
-	// isBlocking is true for a dead letter p that blocks its ordering key.
-	isBlocking = `p.not_before = ` + never
-)
-
-// Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
-func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx,
-		`UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`,
-		keyList(keys))
+// Discard deletes the messages of dead letters.
+func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
+	return tx.Keys(ctx, `WITH old AS MATERIALIZED (
+			SELECT key FROM {payloads}
+			WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+timeFromMicros("$2")+` FOR UPDATE
+		), gone AS (
+			DELETE FROM {payloads} WHERE key = ANY(ARRAY(SELECT key FROM old)) RETURNING key
+		), processed AS (
+			UPDATE {ledger} SET processed_at = now()
+			WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM gone)) IS TRUE AND {unprocessed}
+		)
+		SELECT {keys} FROM gone`, keyList(keys), int64(before))
 }
 
 // LockUnleased locks the messages that have no running lease. It does not wait for handlers.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `SELECT uuid_send(key) FROM {payloads}
 		WHERE key = ANY($1::uuid[]) AND (owner IS NULL OR due_at <= now()) FOR UPDATE SKIP LOCKED`, keyList(keys))
-}
-
-// HasMessage reports whether a message is stored.
-func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
-	query := `SELECT true FROM {payloads} WHERE key = $1`
-	if lock {
-		query += ` FOR UPDATE`
-	}
-
-	return store.Get[bool](ctx, tx, query, key.String())
 }
 
 // Abandon deletes messages, and records their events as processed.
@@ -75,36 +61,18 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 	return tx.Run(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
 }
 
-// ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
-// find.
-func (Engine) ScanDeadLetters(
-	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
-) ([]operator.Candidate, error) {
-	return store.Rows(ctx, tx, operator.ScanCandidate,
-		`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
-			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
-			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
-		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
-		ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
-		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
-}
+// Forget deletes an event's record, message and outputs, and optionally its steps.
+func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error) {
+	n, err := tx.Exec(ctx,
+		`WITH message AS (DELETE FROM {payloads} WHERE key = $1) DELETE FROM {ledger} WHERE key = $1`,
+		key.String())
 
-// KeepSteps keeps steps of several events.
-func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
-	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result)
-		SELECT s.key, s.step, decode(s.result, 'hex')
-		FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
-		ON CONFLICT DO NOTHING`,
-		columnArrays(steps, 3, func(s operator.EventStep) []string {
-			return []string{s.Key.String(), s.Name, hex.EncodeToString(s.Result)}
-		})...)
-}
+	// The first statement may have waited for a handler. Only a separate statement sees that handler's commit.
+	if err == nil {
+		err = tx.Run(ctx,
+			`WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
+			key.String(), steps, n == 1)
+	}
 
-// StepsWithPrefix returns the events' steps whose names begin with prefix.
-func (Engine) StepsWithPrefix(
-	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
-) ([]operator.EventStep, error) {
-	return store.Rows(ctx, tx, operator.ScanEventStep,
-		`SELECT key, step, result FROM {steps} WHERE key = ANY($1::uuid[]) AND (step LIKE $2::text) IS TRUE`,
-		keyList(keys), prefix+"%")
+	return n == 1, err
 }

@@ -3,8 +3,6 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -103,94 +101,7 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 
-// EmptyPartition truncates a partition if all its events may be forgotten. It first adds the newest pages to the BRIN
-// index, which finds recently processed events. Otherwise only VACUUM would add them. Finally it deletes the events'
-// outputs, even if the partition was already empty.
-func (Engine) EmptyPartition(
-	ctx context.Context, run store.Run, p store.Partition, before store.Time,
-) (emptied bool, err error) {
-	var empty bool
-
-	emptied, err = runIfDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
-		err = execOnRange(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`)
-		if err == nil {
-			empty, err = askAboutRange(ctx, tx, p.Range, isEmpty)
-		}
-
-		if err == nil && !empty {
-			due, err = isForgettable(ctx, tx, p.Range, before)
-		}
-
-		return due, err
-	}, `TRUNCATE ONLY {partition}`, lockPartition)
-	if err != nil || (!emptied && !empty) {
-		return false, err
-	}
-
-	return emptied, deleteLeftOver(ctx, run, p.Range)
-}
-
-// DropPartition drops a partition if it is empty. It briefly needs an exclusive lock on the ledger.
-func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partition) error {
-	_, err := runIfDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) {
-		return askAboutRange(ctx, tx, p.Range, isEmpty)
-	},
-		`DROP TABLE {partition}`, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition)
-
-	return err
-}
-
-// isForgettable reports whether all events of a partition were processed before the cutoff, and none has a stored
-// message or outputs that wait to be published. The age of the partition does not suffice: a backlog of old events that
-// was processed today must stay on record.
-func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
-	keeps, err := askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
-		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
-		OR EXISTS (SELECT FROM {outputs} WHERE waits_since IS NOT NULL AND (`+inRange+`) IS TRUE)`)
-	if err != nil || keeps {
-		return false, err
-	}
-
-	if err := useBRIN(ctx, tx); err != nil {
-		return false, err
-	}
-
-	keeps, err = askAboutRange(ctx, tx, r,
-		`SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+timeFromMicros("$1")+`)`,
-		int64(before))
-
-	return err == nil && !keeps, err
-}
-
-// deleteLeftOver deletes the outputs of events that are no longer on record. An event that was processed again
-// meanwhile is on record, and keeps its new outputs. Each transaction deletes rows that are adjacent in the index, so
-// that whole pages become empty and can be reused. [Engine.PurgeSteps] deletes the remaining steps.
-func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
-	const batch = 1000
-
-	cursor := r.From
-
-	for done := false; !done; {
-		err := run(ctx, longStatements, func(tx *store.Tx) error {
-			found, err := tx.Keys(ctx,
-				fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
-				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
-			done = len(found) == 0
-			if err != nil || done {
-				return err
-			}
-
-			list := slices.Collect(maps.Keys(found))
-			cursor = slices.MaxFunc(list, identity.Key.Compare)
-
-			// A statement of its own, so that it sees events committed before these rows were locked.
-			return tx.Run(ctx, fillRange(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
-				AND key NOT IN (SELECT key FROM {partition} WHERE key = ANY($1::uuid[]))`), keyList(list))
-		})
-		if err != nil {
-			return err
-		}
-	}
-
-	return nil
+// CurrentSchema returns the first schema of the search path that exists.
+func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
+	return store.Get[string](ctx, tx, `SELECT COALESCE(current_schema()::text, '')`)
 }

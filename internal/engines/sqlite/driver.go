@@ -37,6 +37,26 @@ func (Engine) CheckDriver(driverConn any) string {
 	return ""
 }
 
+// Interrupter returns nil, because SQLite has no socket to close.
+func (Engine) Interrupter(any) io.Closer { return nil }
+
+// ClassifyError uses the primary result code, https://www.sqlite.org/rescode.html. A missing table has no code of its
+// own, but it is the only reason for a statement of the inbox to cause SQLITE_ERROR.
+func (Engine) ClassifyError(err error) store.Meaning {
+	switch store.FindCode(err, resultCode) & 0xff {
+	case 1: // SQLITE_ERROR
+		return store.Missing
+	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
+		return store.Conflict
+	case 10, 13: // SQLITE_IOERR, which a full disk also causes; SQLITE_FULL
+		return store.DiskFull
+	case 14: // SQLITE_CANTOPEN
+		return store.Outage
+	default:
+		return store.Other
+	}
+}
+
 // LacksCode reports whether err is an error of SQLite whose code cannot be read. Among the drivers' errors, only
 // SQLite's are structs.
 func (Engine) LacksCode(err error) bool {
@@ -65,26 +85,6 @@ func resultCode(err error) uint64 {
 
 	return 0
 }
-
-// ClassifyError uses the primary result code, https://www.sqlite.org/rescode.html. A missing table has no code of its
-// own, but it is the only reason for a statement of the inbox to cause SQLITE_ERROR.
-func (Engine) ClassifyError(err error) store.Meaning {
-	switch store.FindCode(err, resultCode) & 0xff {
-	case 1: // SQLITE_ERROR
-		return store.Missing
-	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
-		return store.Conflict
-	case 10, 13: // SQLITE_IOERR, which a full disk also causes; SQLITE_FULL
-		return store.DiskFull
-	case 14: // SQLITE_CANTOPEN
-		return store.Outage
-	default:
-		return store.Other
-	}
-}
-
-// Interrupter returns nil, because SQLite has no socket to close.
-func (Engine) Interrupter(any) io.Closer { return nil }
 
 // refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by
 // itself if the context of a write ends while the write runs. Without this refusal, each later write of the handler

@@ -4,12 +4,10 @@ package sqlite
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"sync/atomic"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
@@ -124,19 +122,3 @@ func setBusyTimeout(ctx context.Context, tx *store.Tx, milliseconds int64) error
 
 // Unlimit does nothing, since there are no limits.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
-
-// list encodes rows as a single argument: a JSON array of arrays.
-func list[T any](rows []T, row func(T) []string) any {
-	values := make([][]string, len(rows))
-	for i, r := range rows {
-		values[i] = row(r)
-	}
-
-	encoded, _ := json.Marshal(values) // strings cannot fail
-
-	return string(encoded)
-}
-
-func keyList(keys []identity.Key) any {
-	return list(keys, func(key identity.Key) []string { return []string{key.Hex()} })
-}

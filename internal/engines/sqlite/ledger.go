@@ -56,16 +56,6 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 	return fresh, storeFingerprints(ctx, tx, events, fresh)
 }
 
-func columns(e store.Event) []string {
-	return []string{
-		e.Key.Hex(),
-		identity.Printable(e.Consumer),
-		identity.Printable(e.Source),
-		identity.Printable(e.ID),
-		identity.Printable(e.Type),
-	}
-}
-
 // runClaim runs a statement that returns the claimed keys and their processed_at. It keeps that time in tx.Stamp, where
 // it identifies the rows of this transaction.
 func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
@@ -117,40 +107,4 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ 
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE key {in_list} AND processed_at = ?2`,
 		keyList(claimed), stamp)
-}
-
-// Processed tests whether events are processed.
-func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
-	return tx.Sightings(ctx,
-		`SELECT key, `+fingerprint+`, processed_at IS NOT NULL FROM {ledger} AS l WHERE key {in_list}`,
-		keyList(keys))
-}
-
-// Duplicates returns the records of processed events.
-func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
-	return tx.ProcessedRecords(ctx,
-		`SELECT key, `+fingerprint+`, (SELECT messages FROM {outputs} AS o WHERE o.key = l.key)
-		FROM {ledger} AS l WHERE key {in_list} AND processed_at IS NOT NULL`, keyList(keys))
-}
-
-const (
-	known  = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, NULL FROM {ledger} AS l WHERE key = ?1`
-	record = `SELECT processed_at IS NOT NULL, ` + fingerprint +
-		`, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
-)
-
-// Record reads the ledger and the outputs in one statement.
-func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
-	if outputs {
-		return tx.Record(ctx, record, key[:])
-	}
-
-	return tx.Record(ctx, known, key[:])
-}
-
-const deleteMessages = `DELETE FROM {payloads} WHERE key {in_list}`
-
-// DeleteMessages deletes stored messages.
-func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, deleteMessages, keyList(keys))
 }

@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,13 +13,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
-
-// tokenList returns the argument for {owned}.
-func tokenList(tokens []store.Token) any {
-	return list(tokens, func(t store.Token) []string {
-		return []string{t.Key.Hex(), t.Owner.Hex(), strconv.FormatInt(t.Number, 10)}
-	})
-}
 
 const (
 	// Without WHERE true, SQLite would parse the ON of ON CONFLICT as part of a join.
@@ -46,16 +40,6 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
-const storeMessages = `INSERT INTO {payloads}
-		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
-	SELECT unhex({0}), ?2, NULLIF(CAST({1} AS INTEGER), 0),
-		CASE WHEN {2} = 'true' THEN {now} + ?5 WHEN {1} = '0' AND {4} = '' THEN {now} + CAST({3} AS INTEGER) END,
-		CASE WHEN {2} = 'true' THEN ?3 END, CASE WHEN {2} = 'true' THEN ?4 END, {2} = 'true',
-		CASE WHEN {4} <> '' THEN {now} END, {4} <> '', NULLIF({4}, ''),
-		CASE WHEN {3} <> '0' THEN {now} + CAST({3} AS INTEGER) END,
-		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
-	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
-
 // StoreMessages stores the messages of a queue. It returns 0 instead of the highest seq. Package queue uses that number
 // only to shorten lookups by ordering key (see its type bounds), which SQLite does not need.
 func (Engine) StoreMessages(
@@ -76,6 +60,16 @@ func (Engine) StoreMessages(
 	return 0, tx.Run(ctx, storeMessages, rows, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
 }
 
+const storeMessages = `INSERT INTO {payloads}
+		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
+	SELECT unhex({0}), ?2, NULLIF(CAST({1} AS INTEGER), 0),
+		CASE WHEN {2} = 'true' THEN {now} + ?5 WHEN {1} = '0' AND {4} = '' THEN {now} + CAST({3} AS INTEGER) END,
+		CASE WHEN {2} = 'true' THEN ?3 END, CASE WHEN {2} = 'true' THEN ?4 END, {2} = 'true',
+		CASE WHEN {4} <> '' THEN {now} END, {4} <> '', NULLIF({4}, ''),
+		CASE WHEN {3} <> '0' THEN {now} + CAST({3} AS INTEGER) END,
+		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
+	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
+
 // StoreProbeMessage stores one message in a queue of its own.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
@@ -88,18 +82,6 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
 // MaxMessageSize returns 0: a value may have 1 GB.
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
-
-// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. ?6 is the time
-// since that outage.
-const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
-		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
-		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
-			THEN '` + queue.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
-	WHERE p.seq IN (SELECT seq FROM {payloads} WHERE queue = ?1 AND due_at <= {now} ORDER BY due_at, seq LIMIT ?5)
-	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message, COALESCE(last_error, ''),
-		(SELECT {ms:received_at} * 1000 FROM {ledger} AS l WHERE l.key = {:payloads}.key),
-		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
-		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
 // Fetch leases messages that are due. It ignores the cursor, which lets other engines skip the index entries of deleted
 // rows: SQLite's indexes have no such entries.
@@ -116,6 +98,18 @@ func (Engine) Fetch(
 
 	return f, err
 }
+
+// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. ?6 is the time
+// since that outage.
+const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
+		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
+		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
+			THEN '` + queue.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
+	WHERE p.seq IN (SELECT seq FROM {payloads} WHERE queue = ?1 AND due_at <= {now} ORDER BY due_at, seq LIMIT ?5)
+	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message, COALESCE(last_error, ''),
+		(SELECT {ms:received_at} * 1000 FROM {ledger} AS l WHERE l.key = {:payloads}.key),
+		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
+		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
 const due = `SELECT unhex({0}) FROM json_each(?1) AS r
 	WHERE EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.queue = unhex({0}) AND p.due_at <= {now})`
@@ -140,6 +134,11 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 // Lock returns the keys whose tokens are still valid. It needs no lock, because SQLite has only one writer.
 func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	return e.Owned(ctx, tx, tokens)
+}
+
+// HasMessage reports whether a message is stored. It needs no lock, because SQLite has only one writer.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, _ bool) (bool, error) {
+	return store.Get[bool](ctx, tx, `SELECT true FROM {payloads} WHERE key = ?1`, key[:])
 }
 
 const (
@@ -173,20 +172,12 @@ func finishEvents(ctx context.Context, tx *store.Tx, gone store.Keys, published 
 	return err
 }
 
-const (
-	outcome = `CASE WHEN {3} = 'undeliverable' THEN 'dead'
-		WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`
-	release = `UPDATE {payloads} AS p SET owner = NULL,
-		attempts = p.attempts - CASE WHEN ` + outcome + ` IN ('returned', 'exhausted', 'postponed') THEN 1 ELSE 0 END,
-		due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + CAST({4} AS INTEGER)
-			WHEN ` + outcome + ` = 'returned'
-				THEN COALESCE((SELECT min({ms:received_at}, {now}) FROM {ledger} AS l WHERE l.key = p.key), {now}) END,
-		dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
-		rejected = ` + outcome + ` = 'rejected',
-		last_error = COALESCE(NULLIF({5}, ''), p.last_error,
-			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END)
-		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
-)
+const deleteMessages = `DELETE FROM {payloads} WHERE key {in_list}`
+
+// DeleteMessages deletes stored messages.
+func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.Run(ctx, deleteMessages, keyList(keys))
+}
 
 // Release ends the leases of messages that are not done. If a message's event is already processed, only its outputs
 // remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
@@ -204,35 +195,28 @@ func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Com
 	}))
 }
 
-// LockOrder does nothing. SQLite has only one writer, so a writing transaction already excludes all others.
-func (Engine) LockOrder(context.Context, *store.Tx, []int) (string, error) { return "", nil }
+const (
+	outcome = `CASE WHEN {3} = 'undeliverable' THEN 'dead'
+		WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`
+	release = `UPDATE {payloads} AS p SET owner = NULL,
+		attempts = p.attempts - CASE WHEN ` + outcome + ` IN ('returned', 'exhausted', 'postponed') THEN 1 ELSE 0 END,
+		due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + CAST({4} AS INTEGER)
+			WHEN ` + outcome + ` = 'returned'
+				THEN COALESCE((SELECT min({ms:received_at}, {now}) FROM {ledger} AS l WHERE l.key = p.key), {now}) END,
+		dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
+		rejected = ` + outcome + ` = 'rejected',
+		last_error = COALESCE(NULLIF({5}, ''), p.last_error,
+			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END)
+		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
+)
 
-const makeDue = `UPDATE {payloads} SET due_at = max({now}, COALESCE(not_before, 0)) WHERE key IN (
-		SELECT (SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND p.dead_at IS NULL
-			ORDER BY p.requeued DESC, p.seq LIMIT 1)
-		FROM json_each(?1) AS r
-		WHERE NOT EXISTS (SELECT 1 FROM {payloads} AS a
-			WHERE a.ordering_key = CAST({0} AS INTEGER) AND a.due_at IS NOT NULL)
-		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p
-			WHERE p.ordering_key = CAST({0} AS INTEGER) AND ` + isBlocking + `))`
-
-func orderingKeyList(keys []store.OrderingKey) any {
-	return list(keys, func(k store.OrderingKey) []string { return []string{strconv.FormatInt(int64(k), 10)} })
-}
-
-// MakeDue makes the first message of each ordering key due, unless the key has a due message or a dead letter blocks
-// it.
-func (Engine) MakeDue(
-	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64,
-) (map[store.OrderingKey]int64, error) {
-	return nil, tx.Run(ctx, makeDue, orderingKeyList(keys))
-}
-
-// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. If a message's due_at is
-// in the future, that time moves to not_before, so that the message keeps the rest of its delay.
-func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
+// WriteHistories writes history records to the end of stored messages. It joins them in hexadecimal, because SQLite can
+// only concatenate text.
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
-		`UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
-		WHERE due_at IS NOT NULL AND owner IS NULL
-		AND ordering_key IN (SELECT CAST({0} AS INTEGER) FROM json_each(?1) AS r)`, orderingKeyList(keys))
+		`UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
+		FROM json_each(?1) AS r WHERE p.key = unhex({0})`,
+		list(writes, func(w queue.HistoryWrite) []string {
+			return []string{w.Key.Hex(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
+		}))
 }

@@ -34,7 +34,15 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 		list(names, func(name string) []string { return []string{name} }))
 }
 
-// CurrentSchema returns "main".
-func (e Engine) CurrentSchema(context.Context, *store.Tx) (string, error) {
-	return e.DefaultSchema(), nil
+// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
+	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`,
+		consumer, record)
+}
+
+const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Paused returns the paused consumers. The upkeep table that it reads is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }

@@ -1,0 +1,141 @@
+package mysql
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Stats counts three groups of messages in each queue: due; leased or waiting for a retry; dead or waiting for their
+// turn. Each count stops at the queue's share of the overall limit.
+//
+// The consumer's name and the age come from the message that was stored first. A delayed message ages from the end of
+// its delay. The queues are found one after another, because DISTINCT may read the whole index.
+func (Engine) Stats(
+	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
+) (counted []operator.ConsumerStats, err error) {
+	var queues [][]byte
+
+	for last := []byte{}; ; last = queues[len(queues)-1] {
+		next, err := store.Get[[]byte](ctx, tx,
+			`SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`,
+			last, last)
+		if err != nil {
+			return nil, err
+		}
+
+		if bytes.Equal(next, last) {
+			break
+		}
+
+		queues = append(queues, next)
+	}
+
+	if len(queues) == 0 {
+		return nil, nil
+	}
+
+	var (
+		share = max(limit/len(queues), leastOfQueue)
+		kinds []string
+		args  = []any{share}
+	)
+
+	for _, queue := range queues {
+		for _, kind := range []string{`<= {now}`, `> {now}`, `IS NULL`} {
+			kinds = append(kinds, countable+kind+` LIMIT ?)`)
+			args = append(args, queue, share+1)
+		}
+	}
+
+	return store.Rows(ctx, tx, operator.ScanConsumer,
+		`SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
+			GREATEST(0,
+				COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL
+					THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
+				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
+		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received,
+				COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
+				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting,
+				COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
+				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
+				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END),
+					COUNT(*) - COUNT(m.due_at)) > ? AS cut
+			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = COALESCE(c.oldest, c.lowest)
+			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
+		GROUP BY l.consumer ORDER BY l.consumer`, args...)
+}
+
+// countable is the start of a subquery for Stats, which appends a test of due_at and a LIMIT. It reads a queue's
+// messages in index order, so that the LIMIT also limits the rows that are read.
+const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
+		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
+		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
+			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
+	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
+
+// Counts counts events by span and consumer. It reads the ledger, which is stored in the order of its keys, and the
+// index of processed events.
+func (Engine) Counts(
+	ctx context.Context, tx *store.Tx, spans []operator.Span, limit int,
+) (counts []operator.Count, err error) {
+	for first := 0; first < len(spans); first += spansPerStatement {
+		chunk := spans[first:min(first+spansPerStatement, len(spans))]
+
+		var args []any
+
+		for i, s := range chunk {
+			from := identity.FirstKeyAt(s.From.Time())
+			to := identity.FirstKeyAt(s.To.Time())
+			args = append(args, first+i, from[:], to[:], limit, first+i, int64(s.From), int64(s.To), limit)
+		}
+
+		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
+			return rows.Scan(&c.Span, &c.Timed, &c.Consumer, &c.Events, &c.Last)
+		}, countSpan+strings.Repeat(" UNION ALL "+countSpan, len(chunk)-1), args...)
+		if err != nil {
+			return nil, err
+		}
+
+		counts = append(counts, found...)
+	}
+
+	return counts, nil
+}
+
+// countSpan counts the events of one span by consumer. Keys below X'80' begin with a time in milliseconds (12
+// hexadecimal digits). The other events are counted by the time of their processing.
+var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
+	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e
+	GROUP BY e.consumer
+	UNION ALL SELECT ?, false, e.consumer, COUNT(*), ` + micros("MAX(e.processed_at)") + `
+	FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
+		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + `
+		ORDER BY l.processed_at LIMIT ?) AS e
+	GROUP BY e.consumer`
+
+// spansPerStatement balances round trips, two for each statement, against the server's temporary tables, four for each
+// span.
+const spansPerStatement = 10
+
+// Size returns the catalog's estimate of the tables' size.
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
+	t := tx.Tables
+	if isVitess(tx) { // the database behind a keyspace has another name
+		t.Ledger.Schema = ""
+	}
+
+	s.Bytes, err = store.Get[int64](ctx, tx,
+		`SELECT CAST(COALESCE(SUM(t.DATA_LENGTH + t.INDEX_LENGTH), 0) AS SIGNED) FROM information_schema.TABLES AS t
+		WHERE t.TABLE_SCHEMA = COALESCE(NULLIF(?, ''), DATABASE()) AND t.TABLE_NAME IN (?, ?, ?, ?)`,
+		t.Ledger.Schema, t.Ledger.Name, t.Side("outputs").Name, t.Side("payloads").Name, t.Side("steps").Name)
+
+	return s, err
+}

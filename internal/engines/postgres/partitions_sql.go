@@ -1,0 +1,89 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// The statements in this file are chosen for their locks:
+//   - ATTACH PARTITION lets consumers use the ledger, but locks the default partition. It also scans that partition,
+//     unless a constraint proves that it has no rows of the period.
+//   - CREATE TABLE ... PARTITION OF, DETACH and DROP lock the whole ledger exclusively.
+//   - DETACH ... CONCURRENTLY does not work with a default partition.
+//   - TRUNCATE locks only one partition. Nobody uses an old partition, so TRUNCATE is used to free its space.
+//
+// See https://www.postgresql.org/docs/current/sql-altertable.html and
+// https://www.postgresql.org/docs/current/explicit-locking.html.
+
+// lockWait limits a statement's wait for a lock, and lockTime limits a whole statement that holds a lock which others
+// need. Both are short, because in PostgreSQL everybody queues behind a transaction that waits for a lock.
+const (
+	lockWait = 50 * time.Millisecond
+	lockTime = 2 * lockWait
+)
+
+var (
+	shortStatements = store.Limits{Lock: lockWait, Statement: lockTime}
+	longStatements  = store.Limits{Lock: lockWait}
+)
+
+// lockAgainstMaintenance keeps other sessions from altering, attaching or vacuuming tables. It never blocks consumers,
+// even while it waits. A later exclusive lock then waits only for consumers, so a short timeout suffices. PostgreSQL
+// cancels an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
+func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) error {
+	var lock, statement string
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&lock, &statement) },
+		`SELECT current_setting('lock_timeout'), current_setting('statement_timeout')`)
+	if err != nil {
+		return err
+	}
+
+	const limit = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
+
+	return execOnRange(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"),
+		`LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
+		fmt.Sprintf(limit, lock, statement))
+}
+
+// fillRange replaces the placeholders for a partition, and those for tables.
+func fillRange(t store.Tables, r store.Range, statement string) string {
+	return t.Fill(strings.NewReplacer(
+		"{partition}", t.Partition(r.Name).String(), "{default}", t.Default().String(),
+		"{processed}", store.Quote(strings.Replace(r.Name, t.Ledger.Name+"_p_", t.Ledger.Name+"_b_", 1)),
+		"{from}", r.From.String(), "{to}", r.To.String(),
+	).Replace(statement))
+}
+
+// execOnRange runs statements after filling in the placeholders of a partition.
+func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
+	for _, statement := range statements {
+		if err := tx.Run(ctx, fillRange(tx.Tables, r, statement)); err != nil {
+			return fmt.Errorf("%.60s: %w", statement, err)
+		}
+	}
+
+	return nil
+}
+
+// askAboutRange runs a boolean query after filling in the placeholders of a partition.
+func askAboutRange(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
+	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
+}
+
+const (
+	inRange = `key >= '{from}' AND key < '{to}'`
+	// openDefault lets the default partition accept all events again; see MakePartitions for the constraint.
+	openDefault = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
+	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
+	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
+		FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass); END $$`
+	// processedIndex makes a small index, a few bytes per megabyte of the partition. It finds events that were
+	// processed lately, since rows are written roughly in the order of processed_at.
+	processedIndex = `CREATE INDEX IF NOT EXISTS {processed} ON {partition} USING brin (processed_at) WITH (pages_per_range = 32)`
+)

@@ -1,0 +1,64 @@
+package postgres
+
+import (
+	"context"
+	"encoding/hex"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Search finds events by id. It allows a sequential scan, because the range of keys may cover most of the table.
+func (Engine) Search(
+	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+) (found []identity.Key, err error) {
+	if err := tx.Run(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
+		return nil, err
+	}
+
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`,
+		ids[0], ids[1], ids[2], lowest.String(), highest.String())
+}
+
+// ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
+// find.
+func (Engine) ScanDeadLetters(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
+			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
+			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
+		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
+		ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
+		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
+}
+
+// ScanMessages tests whether the messages with these keys contain a text.
+func (Engine) ScanMessages(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
+			CASE WHEN $2::text = '' THEN 0 ELSE octet_length(message) END,
+			CASE WHEN $2::text = '' THEN true ELSE position(decode($2::text, 'hex') IN message) > 0 END
+		FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), hex.EncodeToString(text))
+}
+
+// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
+func (Engine) ScanResults(
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	table := "{outputs}"
+	data := "messages"
+	if place == operator.InSteps {
+		table = "{steps}"
+		data = "result"
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT 0, 0, key, '', octet_length(`+data+`), position(decode($3::text, 'hex') IN `+data+`) > 0
+		FROM `+table+` WHERE key < $1::uuid ORDER BY key DESC LIMIT $2`,
+		before.String(), limit, hex.EncodeToString(text))
+}

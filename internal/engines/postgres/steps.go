@@ -1,0 +1,42 @@
+package postgres
+
+import (
+	"context"
+	"encoding/hex"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Steps returns the saved results of an event's external calls (see [store.Step]), oldest first.
+func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
+	return store.Rows(ctx, tx, store.ScanStep,
+		`SELECT step, result FROM {steps} WHERE key = $1 ORDER BY made_at`, key.String())
+}
+
+// KeepStep keeps the first result of a step.
+func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`,
+		key.String(), step, result)
+}
+
+// KeepSteps keeps steps of several events.
+func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result)
+		SELECT s.key, s.step, decode(s.result, 'hex')
+		FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
+		ON CONFLICT DO NOTHING`,
+		columnArrays(steps, 3, func(s operator.EventStep) []string {
+			return []string{s.Key.String(), s.Name, hex.EncodeToString(s.Result)}
+		})...)
+}
+
+// StepsWithPrefix returns the events' steps whose names begin with prefix.
+func (Engine) StepsWithPrefix(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
+) ([]operator.EventStep, error) {
+	return store.Rows(ctx, tx, operator.ScanEventStep,
+		`SELECT key, step, result FROM {steps} WHERE key = ANY($1::uuid[]) AND (step LIKE $2::text) IS TRUE`,
+		keyList(keys), prefix+"%")
+}
