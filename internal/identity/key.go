@@ -7,18 +7,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/oklog/ulid"
 )
 
 // Key is the primary key of an event.
 type Key [16]byte
-
-// ErrNotAKey is returned when a value read from the database is not a key.
-var ErrNotAKey = errors.New("inbox: not a key")
 
 // KeyOf returns the key of an event. inbox.KeyOf documents the algorithm, which must never change.
 func KeyOf(ev Event) Key {
@@ -65,25 +60,6 @@ func AppendPrefixed[S ~string | ~[]byte](b []byte, s S) []byte {
 	return append(b, s...)
 }
 
-// Compare orders keys as databases do.
-func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }
-
-// String returns the key in the form of a UUID, as PostgreSQL prints it.
-func (k Key) String() string { return uuid.UUID(k).String() }
-
-// KeyRange returns the lowest and the highest key that an event with this id can have, whatever its consumer and
-// source. The range is narrow if the id contains a time.
-func KeyRange(id string) (lowest, highest Key) {
-	highest = LastKey
-
-	if key := KeyOf(Event{ID: id}); key.hasTime() {
-		copy(lowest[:6], key[:6])
-		copy(highest[:6], key[:6])
-	}
-
-	return lowest, highest
-}
-
 // FirstKeyAt returns the lowest key of events at a time, to the millisecond. The time must be between 1970 and 2^47 ms.
 func FirstKeyAt(t time.Time) (key Key) {
 	var stamp [8]byte
@@ -99,6 +75,19 @@ var FirstUntimed = Key{0x80}
 // LastKey is the highest key.
 var LastKey = Key{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
+// KeyRange returns the lowest and the highest key that an event with this id can have, whatever its consumer and
+// source. The range is narrow if the id contains a time.
+func KeyRange(id string) (lowest, highest Key) {
+	highest = LastKey
+
+	if key := KeyOf(Event{ID: id}); key.hasTime() {
+		copy(lowest[:6], key[:6])
+		copy(highest[:6], key[:6])
+	}
+
+	return lowest, highest
+}
+
 func (k Key) hasTime() bool { return k[0] < FirstUntimed[0] }
 
 // Time returns the time in the key, or the zero time if it has none.
@@ -110,8 +99,17 @@ func (k Key) Time() time.Time {
 	return timeOfBits48(k[0:6])
 }
 
+// Compare orders keys as databases do.
+func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }
+
+// String returns the key in the form of a UUID, as PostgreSQL prints it.
+func (k Key) String() string { return uuid.UUID(k).String() }
+
 // Hex returns the key as 32 hex digits.
 func (k Key) Hex() string { return hex.EncodeToString(k[:]) }
+
+// ErrNotAKey is returned when a value read from the database is not a key.
+var ErrNotAKey = errors.New("inbox: not a key")
 
 // Scan reads a key from a column of type uuid, or of 16 bytes. It implements sql.Scanner.
 func (k *Key) Scan(src any) error {
@@ -140,48 +138,4 @@ func (k *Key) Scan(src any) error {
 	*k = Key(parsed)
 
 	return nil
-}
-
-// TimeOf reads the creation time out of ids that carry one: UUIDv7 (RFC 9562) in its 36-character form and ULID
-// (github.com/ulid/spec), both in upper and lower case.
-func TimeOf(id string) (time.Time, bool) {
-	if t, ok := anyTimeOf(id); ok && isPlausible(t.UnixMilli()) && !isNumber(id) {
-		return t, true
-	}
-
-	return time.Time{}, false
-}
-
-// anyTimeOf is like TimeOf, but omits the plausibility checks.
-func anyTimeOf(id string) (time.Time, bool) {
-	switch {
-	case len(id) == 36 && id[14] == '7': // id[14] is a UUID's version
-		u, err := uuid.Parse(id)
-
-		return timeOfBits48(u[:6]), err == nil && u.Variant() == uuid.RFC4122
-	case len(id) == ulid.EncodedSize:
-		u, err := ulid.ParseStrict(id)
-
-		return timeOfBits48(u[:6]), err == nil
-	default:
-		return time.Time{}, false
-	}
-}
-
-// isNumber recognises an id that only resembles a ULID, such as a date followed by a counter.
-func isNumber(id string) bool { return strings.Trim(id, "0123456789") == "" }
-
-// A time is plausible from 2^40 to 2^42 milliseconds, November 2004 to May 2109. An id with any other time only looks
-// like a UUIDv7 or ULID.
-const (
-	firstMillisecond = 1 << 40
-	endMillisecond   = 1 << 42
-)
-
-func isPlausible(ms int64) bool { return ms >= firstMillisecond && ms < endMillisecond }
-
-func timeOfBits48(b []byte) time.Time {
-	ms := uint64(binary.BigEndian.Uint16(b[0:2]))<<32 | uint64(binary.BigEndian.Uint32(b[2:6]))
-
-	return time.UnixMilli(int64(ms)).UTC()
 }

@@ -6,13 +6,9 @@ package producer
 
 import (
 	"bytes"
-	"fmt"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
-
-	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -21,19 +17,6 @@ import (
 type Match struct {
 	Format           string // the format's name for display; never text from the message
 	ID, Source, Type string
-}
-
-// headerFormats lists the headers that carry ids, spelled as [FoldName] returns them. A generic header counts only if
-// its companion header is present too: Spring, for example, sends a new "id" each time.
-var headerFormats = []struct{ format, id, companion string }{
-	{format: "an event id header", id: "eventid"},
-	{format: "NServiceBus", id: "nservicebusmessageid"},
-	{format: "Rebus", id: "rbs2msgid"},
-	{format: "CAP", id: "capmsgid"},
-	{format: "Axon", id: "axonmessageid"},
-	{format: "Celery", id: "id", companion: "task"},
-	{format: "Standard Webhooks", id: "webhookid", companion: "webhooktimestamp"},
-	{format: "GitHub", id: "xgithubdelivery"},
 }
 
 // Find returns the normalised id of the first format that a message matches. The order is: the header event_id in
@@ -62,6 +45,19 @@ func Find(metadata map[string]string, body []byte) Match {
 	}
 
 	return m
+}
+
+// headerFormats lists the headers that carry ids, spelled as [FoldName] returns them. A generic header counts only if
+// its companion header is present too: Spring, for example, sends a new "id" each time.
+var headerFormats = []struct{ format, id, companion string }{
+	{format: "an event id header", id: "eventid"},
+	{format: "NServiceBus", id: "nservicebusmessageid"},
+	{format: "Rebus", id: "rbs2msgid"},
+	{format: "CAP", id: "capmsgid"},
+	{format: "Axon", id: "axonmessageid"},
+	{format: "Celery", id: "id", companion: "task"},
+	{format: "Standard Webhooks", id: "webhookid", companion: "webhooktimestamp"},
+	{format: "GitHub", id: "xgithubdelivery"},
 }
 
 func findInHeaders(headers map[string]header) Match {
@@ -160,53 +156,4 @@ func matchCloudEvent(o object) Match {
 	}
 
 	return m
-}
-
-// NormalizeID returns a hyphenated UUID in lower case. Other ids may be case-sensitive, and stay as they are.
-func NormalizeID(id string) string {
-	if isHyphenatedUUID(id) {
-		return strings.ToLower(id)
-	}
-
-	return id
-}
-
-func isHyphenatedUUID(id string) bool { return len(id) == 36 && uuid.Validate(id) == nil }
-
-// Suggest returns advice on the option that would probably find a message's id, or "". It contains no values.
-func Suggest(metadata map[string]string, body []byte) string {
-	if m := Find(metadata, body); m.ID != "" {
-		return fmt.Sprintf("WithKnownProducers would find an id (%s)", m.Format)
-	}
-
-	headers := foldHeaders(metadata)
-	o := parseObject(body)
-	members := slices.Sorted(maps.Keys(o))
-	likelyNames := []string{
-		"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id",
-	}
-
-	for _, likely := range likelyNames {
-		if h, ok := headers[likely]; ok {
-			return fmt.Sprintf("a candidate is WithEventID(eventid.Header(%q))", identity.Printable(h.name))
-		}
-
-		for _, name := range members {
-			if FoldName(name) == likely && o.text(name) != "" {
-				return fmt.Sprintf("a candidate is WithEventID(eventid.JSON(%q))", identity.Printable(name))
-			}
-		}
-	}
-
-	return ""
-}
-
-// Spellings returns an id, and its forms in lower and in upper case if it is a hyphenated UUID. Otherwise all three are
-// the same.
-func Spellings(id string) [3]string {
-	if !isHyphenatedUUID(id) {
-		return [3]string{id, id, id}
-	}
-
-	return [3]string{id, strings.ToLower(id), strings.ToUpper(id)}
 }
