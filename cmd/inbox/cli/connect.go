@@ -1,17 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
-	"regexp"
 	"strings"
 
-	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgconn"
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/spf13/cobra"
@@ -20,47 +16,28 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// dsn returns the database's DSN from the flag, the file or the environment, in this order.
-func (a *app) dsn() (string, error) {
-	dsn := a.flags.dsn
-
-	if dsn == "" && a.flags.dsnFile != "" {
-		text, err := os.ReadFile(a.flags.dsnFile)
+// withInbox returns a command's RunE, which opens the inbox and calls run.
+func (a *app) withInbox(
+	run func(ctx context.Context, ib *inbox.Inbox, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error {
+		ib, err := a.open(c.Context())
 		if err != nil {
-			return "", usage("--dsn-file: %w", err)
+			return err
 		}
 
-		dsn = strings.TrimSpace(string(text))
+		return run(c.Context(), ib, args)
 	}
-
-	dsn = cmp.Or(dsn, a.getenv("INBOX_DSN"))
-	if dsn == "" {
-		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, " +
-			"mysql://host/shop or sqlite:shop.db")
-	}
-
-	return normalizeDSN(dsn), nil
 }
 
-var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
-
-// addSecrets keeps a DSN and its password out of all output.
-func (a *app) addSecrets(dsn string) {
-	a.secrets = append(a.secrets, dsn)
-
-	if u, err := url.Parse(dsn); err == nil && u.User != nil {
-		if password, ok := u.User.Password(); ok && password != "" {
-			a.secrets = append(a.secrets, password, url.QueryEscape(password), url.PathEscape(password))
-		}
+// open connects to the inbox that the flags name, and fails unless its tables have the version that this program needs.
+func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+	ib, err := a.connect(ctx, opts...)
+	if err != nil {
+		return nil, err
 	}
 
-	if c, err := mysqlConfig(dsn); err == nil && c.Passwd != "" {
-		a.secrets = append(a.secrets, c.Passwd)
-	}
-
-	if found := keywordPassword.FindStringSubmatch(dsn); found != nil {
-		a.secrets = append(a.secrets, found[1], strings.Trim(found[1], "'"))
-	}
+	return ib, checkMigrated(ctx, ib, a.flags.table)
 }
 
 // connect returns the inbox that the flags name.
@@ -136,31 +113,6 @@ func (a *app) connectTo(
 	return db, ib, nil
 }
 
-// isMySQL reports whether dsn is a MySQL or MariaDB URL, or has the driver's own syntax, such as user@tcp(host)/shop.
-func isMySQL(dsn string) bool {
-	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") ||
-		strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
-}
-
-func mysqlConfig(dsn string) (*mysql.Config, error) {
-	if !isMySQL(dsn) {
-		return nil, errors.New("no DSN of MySQL")
-	}
-
-	if scheme, _, _ := strings.Cut(dsn, ":"); scheme == "mysql" || scheme == "mariadb" {
-		u, err := url.Parse(dsn)
-		if err != nil {
-			return nil, errors.New("unreadable URL") // err would reveal the password
-		}
-
-		password, _ := u.User.Password()
-		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s",
-			u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
-	}
-
-	return mysql.ParseDSN(dsn)
-}
-
 // checkFileExists keeps SQLite from creating a database if the name is mistyped.
 func checkFileExists(dsn string) error {
 	name := strings.TrimPrefix(dsn, "file:")
@@ -185,30 +137,6 @@ func withBusyTimeout(dsn string) string {
 	}
 
 	return dsn + separator + "_pragma=busy_timeout(10000)"
-}
-
-// open connects to the inbox that the flags name, and fails unless its tables have the version that this program needs.
-func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
-	ib, err := a.connect(ctx, opts...)
-	if err != nil {
-		return nil, err
-	}
-
-	return ib, checkMigrated(ctx, ib, a.flags.table)
-}
-
-// withInbox returns a command's RunE, which opens the inbox and calls run.
-func (a *app) withInbox(
-	run func(ctx context.Context, ib *inbox.Inbox, args []string) error,
-) func(*cobra.Command, []string) error {
-	return func(c *cobra.Command, args []string) error {
-		ib, err := a.open(c.Context())
-		if err != nil {
-			return err
-		}
-
-		return run(c.Context(), ib, args)
-	}
 }
 
 // checkMigrated returns an error unless the tables are of this version.
@@ -239,20 +167,6 @@ func noInboxError(table string, others []string) error {
 	return fmt.Errorf("there is no inbox %q in this database, only %s: choose one with --table or INBOX_TABLE, "+
 		"or create this one with inbox migrate",
 		table, quoteFirstNames(others))
-}
-
-// quoteFirstNames returns up to five quoted names, separated by commas.
-func quoteFirstNames(names []string) string {
-	const most = 5
-
-	list := fmt.Sprintf("%q", names[:min(len(names), most)])
-	list = strings.ReplaceAll(strings.Trim(list, "[]"), " ", ", ")
-
-	if len(names) > most {
-		list += ", ..."
-	}
-
-	return list
 }
 
 func newerTablesError(m inbox.Migrations) error {

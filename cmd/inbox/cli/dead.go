@@ -88,12 +88,3 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 		}
 	})
 }
-
-func describeBlockage(e inbox.Entry) string {
-	behind := plural(e.Behind, "message")
-	if e.Behind == inbox.MaxBehind {
-		behind = "at least " + behind
-	}
-
-	return fmt.Sprintf("its ordering key %s with %s behind it", e.OrderingKey, behind)
-}

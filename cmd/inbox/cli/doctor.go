@@ -10,13 +10,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// finding is the JSON form of a finding. Fields are never removed or renamed.
-type finding struct {
-	Name    string `json:"name"`
-	Problem string `json:"problem"`
-	Fix     string `json:"fix"`
-}
-
 func (a *app) doctor() *cobra.Command {
 	var ignored []string
 
@@ -80,4 +73,34 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 	c.Flags().StringSliceVar(&ignored, "ignore", nil, "leave out the findings with these `names`")
 
 	return c
+}
+
+// finding is the JSON form of a finding. Fields are never removed or renamed.
+type finding struct {
+	Name    string `json:"name"`
+	Problem string `json:"problem"`
+	Fix     string `json:"fix"`
+}
+
+// healthFindings returns a finding of inbox doctor for each consumer that raises an alarm, unless a backlog is the
+// cause. Inbox.Check does not report these findings, because a service calls Check when it starts, before its own
+// heartbeat has reported its consumers.
+func healthFindings(h inbox.Health) (findings []inbox.Finding) {
+	for _, c := range h.Consumers {
+		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
+		if c.State == inbox.HealthDown {
+			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, "+
+				"or inbox mark %[1]s scales-to-zero", c.Consumer)
+		}
+
+		// A backlog endangers no guarantee, so it is no finding. A paused consumer with a backlog has the state
+		// HealthPaused instead of HealthBehind. Inbox.Check has its own findings for due messages that are paused, or
+		// that no process serves.
+		isBacklog := c.State == inbox.HealthBehind || c.State == inbox.HealthPaused
+		if c.Alarm && !isBacklog {
+			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})
+		}
+	}
+
+	return findings
 }

@@ -2,13 +2,33 @@ package cli
 
 import (
 	"cmp"
-	"maps"
+	"net/url"
+	"os"
 	"regexp"
 	"strings"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/stdlib"
 )
+
+// dsn returns the database's DSN from the flag, the file or the environment, in this order.
+func (a *app) dsn() (string, error) {
+	dsn := a.flags.dsn
+
+	if dsn == "" && a.flags.dsnFile != "" {
+		text, err := os.ReadFile(a.flags.dsnFile)
+		if err != nil {
+			return "", usage("--dsn-file: %w", err)
+		}
+
+		dsn = strings.TrimSpace(string(text))
+	}
+
+	dsn = cmp.Or(dsn, a.getenv("INBOX_DSN"))
+	if dsn == "" {
+		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, " +
+			"mysql://host/shop or sqlite:shop.db")
+	}
+
+	return normalizeDSN(dsn), nil
+}
 
 var (
 	sqliteFile   = regexp.MustCompile(`^(file:|[^=:@?]+\.(db|sqlite3?)(\?|$))`)
@@ -38,50 +58,23 @@ func normalizeDSN(dsn string) string {
 	return mysqlScheme.ReplaceAllString(dsn, "$1")
 }
 
-// clientParameter matches settings of other PostgreSQL clients and tools that pgx would send to the server, which
-// refuses them. Settings that select the server or secure the connection are not listed, because ignoring them would be
-// unsafe.
-var clientParameter = regexp.MustCompile(
-	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|` +
-		`keepalives\w*|` +
-		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
+var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
 
-// withoutClientParameters removes the parameters of other PostgreSQL clients from a DSN. It registers the resulting
-// configuration with pgx, and returns the name to pass to sql.Open.
-func withoutClientParameters(dsn string) string {
-	config, err := pgx.ParseConfig(dsn)
-	if err != nil {
-		return dsn // connecting reports the error
+// addSecrets keeps a DSN and its password out of all output.
+func (a *app) addSecrets(dsn string) {
+	a.secrets = append(a.secrets, dsn)
+
+	if u, err := url.Parse(dsn); err == nil && u.User != nil {
+		if password, ok := u.User.Password(); ok && password != "" {
+			a.secrets = append(a.secrets, password, url.QueryEscape(password), url.PathEscape(password))
+		}
 	}
 
-	// Services use these settings behind PgBouncer, where named prepared statements fail.
-	params := config.RuntimeParams
-	pooled := config.StatementCacheCapacity == 0 ||
-		params["binary_parameters"] != "" ||
-		params["statement_cache_mode"] != "" ||
-		params["prefer_simple_protocol"] != "" ||
-		params["pgbouncer"] != ""
-
-	if pooled && config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
-		const defaultCapacity = 512
-
-		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
-		config.DescriptionCacheCapacity = cmp.Or(config.DescriptionCacheCapacity, defaultCapacity)
+	if c, err := mysqlConfig(dsn); err == nil && c.Passwd != "" {
+		a.secrets = append(a.secrets, c.Passwd)
 	}
 
-	if mode := params["gssencmode"]; mode == "disable" || mode == "prefer" { // pgx cannot honour "require"
-		delete(params, "gssencmode")
+	if found := keywordPassword.FindStringSubmatch(dsn); found != nil {
+		a.secrets = append(a.secrets, found[1], strings.Trim(found[1], "'"))
 	}
-
-	maps.DeleteFunc(params, func(name, _ string) bool { return clientParameter.MatchString(name) })
-
-	return stdlib.RegisterConnConfig(config)
-}
-
-// trimPasted removes the byte order mark, white space and line ending that surround a value taken from a file.
-func trimPasted(text string) string { return strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")) }
-
-// trimLineEnd removes only the byte order mark and line ending, from a name in which spaces are significant.
-func trimLineEnd(text string) string {
-	return strings.TrimRight(strings.TrimPrefix(text, "\ufeff"), "\r\n")
 }

@@ -4,14 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -149,48 +144,6 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 	}
 }
 
-// checkEncoding refuses changes that editors and shells make unasked, and that the user cannot see.
-func checkEncoding(original, edited []byte) error {
-	gained := func(mark string) bool {
-		return bytes.HasPrefix(edited, []byte(mark)) && !bytes.HasPrefix(original, []byte(mark))
-	}
-
-	before := lineEndingOf(original)
-	after := lineEndingOf(edited)
-
-	switch {
-	case gained("\xff\xfe") || gained("\xfe\xff"):
-		return errors.New("the edited payload was saved as UTF-16")
-	case gained("\ufeff"):
-		return errors.New("the edited payload was saved with a byte order mark")
-	case !isText(original):
-		return nil
-	case !utf8.Valid(edited):
-		return errors.New("the edited payload is no longer valid UTF-8")
-	// Line endings do not change the meaning of JSON.
-	case before != "" && after != "" && before != after && !json.Valid(original):
-		return fmt.Errorf("the payload's line endings have changed from %s to %s", before, after)
-	default:
-		return nil
-	}
-}
-
-// lineEndingOf names a text's line ending, or returns "" if there is none.
-func lineEndingOf(text []byte) string {
-	switch {
-	case bytes.Contains(text, []byte("\r\n")):
-		return "CRLF"
-	case bytes.ContainsRune(text, '\n'):
-		return "LF"
-	case bytes.ContainsRune(text, '\r'):
-		return "CR"
-	default:
-		return ""
-	}
-}
-
-var errUnchanged = answerNo("the payload is unchanged; nothing was requeued")
-
 func (a *app) readPayload(file string) ([]byte, error) {
 	if file == "-" {
 		return io.ReadAll(a.in)
@@ -199,72 +152,4 @@ func (a *app) readPayload(file string) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
-func isText(payload []byte) bool {
-	isControl := func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\r\n", r) }
-
-	return utf8.Valid(payload) && !bytes.ContainsFunc(payload, isControl)
-}
-
-// editInteractively opens a payload in the user's editor, and passes the result to save. If save fails for a changed
-// payload, the temporary file is kept, so that the user's work is not lost.
-func (a *app) editInteractively(payload []byte, save func(edited []byte) error) error {
-	if !isText(payload) {
-		return answerNo("the payload is binary, and a text editor could corrupt it: use --file")
-	}
-
-	draft, err := os.CreateTemp("", "inbox-payload-")
-	if err != nil {
-		return err
-	}
-
-	edited, err := a.runEditor(draft, payload)
-	if err == nil {
-		err = save(edited)
-		if err != nil && !errors.Is(err, errUnchanged) {
-			return partlyDone{fmt.Errorf("%w; your version is in %s", err, draft.Name())}
-		}
-	}
-
-	return errors.Join(err, os.Remove(draft.Name()))
-}
-
-// editorCommand returns the user's editor with its arguments. As in git, a shell interprets quotes.
-func (a *app) editorCommand() []string {
-	command := cmp.Or(strings.TrimSpace(a.getenv("VISUAL")), strings.TrimSpace(a.getenv("EDITOR")), "vi")
-	if _, err := exec.LookPath(command); err == nil { // the path may contain spaces
-		return []string{command}
-	}
-
-	if _, err := exec.LookPath("sh"); err == nil && strings.ContainsAny(command, `"'`) {
-		return []string{"sh", "-c", command + ` "$1"`, "sh"}
-	}
-
-	return strings.Fields(command)
-}
-
-func (a *app) runEditor(draft *os.File, payload []byte) ([]byte, error) {
-	_, err := draft.Write(payload)
-	if err := errors.Join(err, draft.Close()); err != nil {
-		return nil, err
-	}
-
-	words := a.editorCommand()
-	c := exec.Command(words[0], append(words[1:], draft.Name())...)
-	c.Stdin = a.in
-	c.Stdout = a.err
-	c.Stderr = a.err
-
-	if err := c.Run(); err != nil {
-		return nil, answerNo("the editor failed, so nothing was requeued: %w", err)
-	}
-
-	edited, err := os.ReadFile(draft.Name())
-
-	if !bytes.HasSuffix(payload, []byte("\n")) { // most editors add a final line ending
-		if rest, added := bytes.CutSuffix(edited, []byte("\n")); added {
-			edited = bytes.TrimSuffix(rest, []byte("\r"))
-		}
-	}
-
-	return edited, err
-}
+var errUnchanged = answerNo("the payload is unchanged; nothing was requeued")

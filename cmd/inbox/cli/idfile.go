@@ -9,19 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	textunicode "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
 	"github.com/watermill-inbox/inbox/internal/bridge"
-)
-
-const (
-	delimiters = ",;\t|"
-	headBytes  = 64 << 10 // a file's header must be within its first headBytes bytes
-	headLines  = 20       // and within its first headLines lines
 )
 
 // idReader reads the ids in one plain list, CSV file or JSON file.
@@ -35,6 +27,12 @@ type idReader struct {
 	column int
 	titles int // the number of lines of text above the header
 }
+
+const (
+	delimiters = ",;\t|"
+	headBytes  = 64 << 10 // a file's header must be within its first headBytes bytes
+	headLines  = 20       // and within its first headLines lines
+)
 
 func (r *idReader) read(file io.Reader) error {
 	text, head, err := peekText(file)
@@ -76,59 +74,6 @@ func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 	return text, head, err
 }
 
-func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
-	r := csv.NewReader(text)
-	r.Comma = delimiter
-	r.FieldsPerRecord = -1                 // checkRow checks the number of cells
-	r.TrimLeadingSpace = delimiter != '\t' // trimming tabs would swallow empty cells
-
-	return r
-}
-
-// idColumn matches the usual names of a column of event ids, after [bridge.FoldName] has normalized them.
-var idColumn = regexp.MustCompile(`^(event|message|msg)?(id|uuid|guid)$`)
-
-// mayBeRowID reports whether a column may hold the exported table's own primary key instead of event ids. That applies
-// to "id" if there is any other named column, and to "uuid" or "guid" if another column's name ends in "id" or "key".
-func mayBeRowID(header []string, column int) bool {
-	name := bridge.FoldName(header[column])
-
-	return slices.ContainsFunc(slices.Delete(slices.Clone(header), column, column+1), func(other string) bool {
-		other = bridge.FoldName(other)
-
-		switch name {
-		case "id":
-			return other != ""
-		case "uuid", "guid":
-			return strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key")
-		default:
-			return false
-		}
-	})
-}
-
-// findIDColumn returns the index of the column with this name, or -1. If name is empty, it looks for the names in
-// idColumn. It fails if the choice is ambiguous.
-func findIDColumn(header []string, name string) (int, error) {
-	isID := func(cell string) bool {
-		if name == "" {
-			return idColumn.MatchString(bridge.FoldName(cell))
-		}
-
-		return sameName(cell, name)
-	}
-
-	i := slices.IndexFunc(header, isID)
-	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || (name == "" && mayBeRowID(header, i))) {
-		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column; "+
-			"that imports all rows, unless you select the consumer's finished events with --where COLUMN=VALUE", header)
-	}
-
-	return i, nil
-}
-
-func sameName(a, b string) bool { return bridge.FoldName(a) == bridge.FoldName(b) }
-
 // findHeader looks for the line that names the id column, and sets r.header and r.column from it. It returns the line's
 // number, counted from 1, and its delimiter. The number is 0 for a plain list, which has no header.
 func (r *idReader) findHeader(lines []string) (int, rune, error) {
@@ -151,6 +96,18 @@ func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	return 0, ',', r.noHeader
 }
 
+// splitHeader splits a line at the delimiter that yields the most cells.
+func splitHeader(line string) (cells []string, delimiter rune) {
+	for _, d := range delimiters {
+		if split, err := newCSVReader(strings.NewReader(line), d).Read(); err == nil && len(split) > len(cells) {
+			cells = split
+			delimiter = d
+		}
+	}
+
+	return convertAll(cells, strings.TrimSpace), delimiter
+}
+
 // skipTitles counts the lines of text above the header. It refuses a line with a single word in the id column, because
 // that word may be an id.
 func (r *idReader) skipTitles(lines []string) error {
@@ -171,17 +128,9 @@ func (r *idReader) skipTitles(lines []string) error {
 	return nil
 }
 
-// splitHeader splits a line at the delimiter that yields the most cells.
-func splitHeader(line string) (cells []string, delimiter rune) {
-	for _, d := range delimiters {
-		if split, err := newCSVReader(strings.NewReader(line), d).Read(); err == nil && len(split) > len(cells) {
-			cells = split
-			delimiter = d
-		}
-	}
-
-	return convertAll(cells, strings.TrimSpace), delimiter
-}
+// frame matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
+var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
+	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
 func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 	for {
@@ -208,9 +157,14 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 	}
 }
 
-// frame matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
-var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
-	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
+func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
+	r := csv.NewReader(text)
+	r.Comma = delimiter
+	r.FieldsPerRecord = -1                 // checkRow checks the number of cells
+	r.TrimLeadingSpace = delimiter != '\t' // trimming tabs would swallow empty cells
+
+	return r
+}
 
 func (r *idReader) readRow(cells []string) error {
 	cells = convertAll(cells, strings.TrimSpace)
@@ -232,24 +186,6 @@ func (r *idReader) readRow(cells []string) error {
 
 	return r.add(cells[r.column])
 }
-
-// isNull reports whether text stands for a missing value, including NULL as COPY, INTO OUTFILE and graphical clients
-// write it.
-func isNull(text string) bool {
-	return bridge.IsPlaceholder(text) ||
-		slices.Contains([]string{`\n`, "(null)", "[null]", "<null>"}, strings.ToLower(text))
-}
-
-func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
-
-// mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their
-// errors.
-var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|` +
-	`-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|` +
-	`'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)
-
-// decoration matches the label of a summary row, and a Markdown fence.
-var decoration = regexp.MustCompile("(?i)^((grand |sub)?totals?:?|sum:?|```.*)$")
 
 func (r *idReader) checkRow(cells []string) error {
 	columns := max(len(r.header), 1)
@@ -278,14 +214,11 @@ func (r *idReader) checkRow(cells []string) error {
 	}
 }
 
-// checkID refuses values that no delivery would have as its id.
-func checkID(id string) error {
-	switch {
-	case isNull(id):
-		return fmt.Errorf("%q is not an id", bridge.Printable(id))
-	case strings.ContainsFunc(id, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }):
-		return fmt.Errorf("%q is not printable text in UTF-8", bridge.Printable(id))
-	default:
-		return nil
-	}
-}
+// decoration matches the label of a summary row, and a Markdown fence.
+var decoration = regexp.MustCompile("(?i)^((grand |sub)?totals?:?|sum:?|```.*)$")
+
+// mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their
+// errors.
+var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|` +
+	`-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|` +
+	`'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)

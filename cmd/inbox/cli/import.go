@@ -1,14 +1,9 @@
 package cli
 
 import (
-	"bufio"
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
-	"io"
 	"iter"
-	"math"
 	"os"
 	"slices"
 	"strings"
@@ -141,78 +136,6 @@ type importResult struct {
 	First    []string `json:"first,omitempty"`
 }
 
-// collect checks the ids, and writes one per line.
-func (im importer) collect(ctx context.Context, spool io.Writer) (in importResult, err error) {
-	lines := bufio.NewWriter(spool)
-	bar := im.progress("checked", 0)
-	defer bar.end()
-
-	add := func(id string) error {
-		if err := errors.Join(ctx.Err(), checkID(id)); err != nil {
-			return err
-		}
-
-		in.Read++
-		bar.at(in.Read)
-
-		_, err := fmt.Fprintln(lines, id)
-
-		return err
-	}
-
-	if im.query != "" {
-		err = queryIDs(ctx, im.db, im.query, add) // im.open has set im.db
-	} else {
-		in.Column, err = im.readFile(add)
-		if err != nil {
-			err = usageError{err}
-		}
-	}
-
-	if err != nil {
-		return in, err
-	}
-
-	in.Skipped = im.rows.skipped
-
-	return in, lines.Flush()
-}
-
-// readFile calls add for each selected id in the file. It returns the name of the id column, or "" for a plain list.
-func (im importer) readFile(add func(id string) error) (column string, err error) {
-	text := im.in
-
-	if im.file != "-" {
-		file, err := os.Open(im.file)
-		if err != nil {
-			return "", err
-		}
-		defer file.Close()
-
-		text = file
-	}
-
-	r := idReader{
-		add:        add,
-		findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) },
-	}
-	r.selects = func(cells []string) (bool, error) { return im.rows.selects(r.header, r.column, cells) }
-
-	if im.rows.column != "" {
-		r.noHeader = fmt.Errorf("the first %d lines have no header with the column %q", headLines, im.rows.column)
-	}
-
-	if err := r.read(text); err != nil || r.header == nil {
-		return "", err
-	}
-
-	if r.titles > 0 {
-		fmt.Fprintf(im.err, "warning: skipped %s of text above the header\n", plural(int64(r.titles), "line"))
-	}
-
-	return r.header[r.column], nil
-}
-
 // check compares the events with what the service has recorded. Unless --force was given, a mismatch is an error, and
 // so is a doubt if the consumer's name looks mistyped. All other findings are warnings. check returns the first ids as
 // they will be stored.
@@ -253,92 +176,6 @@ func (im importer) refuseMismatches(ctx context.Context, ib *inbox.Inbox, mismat
 			strings.Join(mismatches, ". Also, "))
 	default:
 		return nil
-	}
-}
-
-// queryIDs calls add for each row, in a transaction that it rolls back.
-func queryIDs(ctx context.Context, db *sql.DB, query string, add func(id string) error) error {
-	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-	if err != nil {
-		return err
-	}
-
-	defer func() { _ = tx.Rollback() }()
-
-	rows, err := tx.QueryContext(ctx, query)
-	if err != nil {
-		return fmt.Errorf("--query: %w", err)
-	}
-	defer rows.Close()
-
-	columns, err := rows.ColumnTypes()
-	if err != nil {
-		return fmt.Errorf("--query: %w", err)
-	} else if len(columns) != 1 {
-		return usage("--query returns %d columns instead of one", len(columns))
-	}
-
-	// The spaces that fill a char(n) are not part of its value. In other types they are.
-	padded := slices.Contains([]string{"BPCHAR", "CHAR"}, columns[0].DatabaseTypeName())
-
-	for n := 1; rows.Next(); n++ {
-		id, err := scanID(rows)
-		if padded {
-			id = strings.TrimRight(id, " ")
-		}
-
-		if err == nil {
-			err = add(id)
-		}
-
-		if err != nil {
-			return usage("--query: row %d: %w", n, err)
-		}
-	}
-
-	return rows.Err()
-}
-
-func scanID(rows *sql.Rows) (string, error) {
-	var value any
-	if err := rows.Scan(&value); err != nil {
-		return "", err
-	}
-
-	switch value := value.(type) {
-	case nil:
-		return "", errors.New("NULL is not an id")
-	case string:
-		return value, nil
-	case []byte:
-		return string(value), nil
-	case int64, uint64:
-		return fmt.Sprint(value), nil
-	default:
-		return "", fmt.Errorf("a %T has no exact spelling: cast the column to text", value)
-	}
-}
-
-// events reads the spool from its beginning, and shows the progress.
-func (im importer) events(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
-	return func(yield func(inbox.Event, error) bool) {
-		bar := im.progress(doing, total)
-		defer bar.end()
-
-		lines := bufio.NewScanner(io.NewSectionReader(spool, 0, math.MaxInt64))
-		lines.Buffer(nil, math.MaxInt)
-
-		for done := int64(0); lines.Scan(); done++ {
-			bar.at(done)
-
-			if !yield(inbox.Event{Consumer: im.consumer, Source: im.source, ID: lines.Text()}, nil) {
-				return
-			}
-		}
-
-		if err := lines.Err(); err != nil {
-			yield(inbox.Event{}, err)
-		}
 	}
 }
 

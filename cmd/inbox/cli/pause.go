@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 func (a *app) pause() *cobra.Command {
@@ -54,35 +53,6 @@ A consumer that runs under the middleware alone cannot be paused.`,
 	a.addReasonFlag(c, "a `text` that inbox status shows during the pause")
 
 	return c
-}
-
-func (a *app) resume() *cobra.Command {
-	return &cobra.Command{
-		Use:   "resume CONSUMER",
-		Short: "Resume a paused consumer",
-		Long: `Resume a paused consumer.
-
-The consumer then handles the messages that were stored during the pause.`,
-		Args: cobra.ExactArgs(1),
-		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, args []string) error {
-			consumer := trimLineEnd(args[0])
-
-			stats, err := ib.Stats(ctx)
-			if err != nil {
-				return err
-			}
-
-			if !slices.Contains(stats.Paused, consumer) {
-				return answerNo("%q is not paused%s", consumer, suggest(consumer, stats.Paused))
-			}
-
-			if err := ib.Resume(ctx, consumer); err != nil {
-				return err
-			}
-
-			return a.printResult(map[string]string{"resumed": consumer}, "resumed")
-		}),
-	}
 }
 
 // checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be
@@ -144,42 +114,33 @@ func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consume
 	}
 }
 
-// suggest returns a question that offers the most similar known name, or "" if no name is similar.
-func suggest(name string, known []string) (question string) {
-	typed := []rune(bridge.FoldName(name))
-	limit := min(len(typed)/3, 2) // the largest edit distance that counts as similar
+const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler"
 
-	for _, candidate := range known {
-		if distance := editDistance(typed, []rune(bridge.FoldName(candidate))); distance <= limit {
-			question = fmt.Sprintf("; did you mean %q?", candidate)
-			limit = distance - 1 // only a closer name replaces this suggestion
-		}
-	}
+func (a *app) resume() *cobra.Command {
+	return &cobra.Command{
+		Use:   "resume CONSUMER",
+		Short: "Resume a paused consumer",
+		Long: `Resume a paused consumer.
 
-	return question
-}
+The consumer then handles the messages that were stored during the pause.`,
+		Args: cobra.ExactArgs(1),
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, args []string) error {
+			consumer := trimLineEnd(args[0])
 
-// editDistance returns the Levenshtein distance.
-func editDistance(a, b []rune) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-
-	for i := range a {
-		diagonal := row[0]
-		row[0]++
-
-		for j := range b {
-			if a[i] != b[j] {
-				diagonal++
+			stats, err := ib.Stats(ctx)
+			if err != nil {
+				return err
 			}
 
-			distance := min(diagonal, row[j]+1, row[j+1]+1)
-			diagonal = row[j+1]
-			row[j+1] = distance
-		}
-	}
+			if !slices.Contains(stats.Paused, consumer) {
+				return answerNo("%q is not paused%s", consumer, suggest(consumer, stats.Paused))
+			}
 
-	return row[len(b)]
+			if err := ib.Resume(ctx, consumer); err != nil {
+				return err
+			}
+
+			return a.printResult(map[string]string{"resumed": consumer}, "resumed")
+		}),
+	}
 }

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -84,50 +86,113 @@ func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.O
 	return err
 }
 
-func (a *app) partitions() *cobra.Command {
-	return &cobra.Command{
-		Use:   "partitions",
-		Short: "List the inbox table's partitions and when they were last used",
-		Args:  cobra.NoArgs,
-		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
-			partitions, err := ib.Partitions(ctx)
-			if err != nil {
-				return err
-			}
+// confirmPurge warns if a purge would delete records that still protect against redeliveries. On a terminal, it also
+// asks for confirmation unless --yes was given.
+func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
+	stats, err := ib.Stats(ctx)
+	if err != nil {
+		return err
+	}
 
-			if len(partitions) == 0 {
-				return answerNo("the inbox table has no partitions")
-			}
+	safeAge := day // the default if no service has recorded a retention
+	limit := "a day"
+	if stats.RecordedRetention > 0 {
+		safeAge = stats.RecordedRetention
+		limit = "the services' retention of " + spellDuration(stats.RecordedRetention)
+	}
 
-			return printRows(a, "NAME UNTIL ROWS SIZE STATE", partitions, partitionObject, partitionRow)
-		}),
+	if age >= safeAge {
+		return nil
+	}
+
+	fmt.Fprintf(a.err,
+		"warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n",
+		spellDuration(age), limit)
+
+	if a.flags.yes || !isTerminal(a.in) || !isTerminal(a.err) {
+		return nil
+	}
+
+	count, err := countOlder(ctx, ib, age)
+	if err != nil {
+		return err
+	}
+
+	if !a.ask(ctx, fmt.Sprintf("Delete events older than %s; %s?", spellDuration(age), count)) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		return answerNo("nothing was deleted")
+	}
+
+	return nil
+}
+
+// countOlder describes how many records a purge would delete. On a large table the result is a lower bound.
+func countOlder(ctx context.Context, ib *inbox.Inbox, age time.Duration) (string, error) {
+	scan, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+
+	var n int64
+
+	for e, err := range ib.Entries(scan, inbox.Filter{State: inbox.StateProcessed, Brief: true}) {
+		switch {
+		case errors.Is(scan.Err(), context.DeadlineExceeded):
+			return "at least " + plural(n, "record"), nil
+		case err != nil:
+			return "", err
+		case time.Since(e.ProcessedAt) >= age && e.UnpublishedSince.IsZero():
+			n++
+		}
+	}
+
+	return plural(n, "record"), nil
+}
+
+// ask reports whether the user answers yes. End of input and Ctrl-C mean no.
+func (a *app) ask(ctx context.Context, question string) bool {
+	fmt.Fprintf(a.err, "%s [y/N] ", question)
+
+	answers := make(chan string, 1)
+
+	go func() {
+		line, _ := bufio.NewReader(a.in).ReadString('\n')
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+
+	select {
+	case answer := <-answers:
+		return answer == "y" || answer == "yes"
+	case <-ctx.Done():
+		return false
 	}
 }
 
-func partitionObject(p inbox.Partition) any {
-	return map[string]any{
-		"name": p.Name, "from": orNull(p.From), "to": orNull(p.To), "rows": p.Rows, "bytes": p.Bytes,
-		"unprocessed": p.Unprocessed, "newest_processed": orNull(p.NewestProcessed),
-	}
-}
+// warnOfUnpublished reports the old events that a purge has kept.
+func (a *app) warnOfUnpublished(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
+	const most = 1000
 
-func partitionRow(p inbox.Partition) []string {
-	isDefaultPartition := p.To.IsZero()
+	entries, err := collect(ib.Entries(ctx, inbox.Filter{Unpublished: true, Brief: true, Limit: most}))
 
-	until := ""
-	state := "processed " + ago(p.NewestProcessed)
-	if !isDefaultPartition {
-		until = p.To.UTC().Format("01-02 15:04")
+	var kept int64
+
+	for _, e := range entries {
+		if time.Since(e.ProcessedAt) >= age {
+			kept++
+		}
 	}
 
-	switch {
-	case p.Unprocessed:
-		state = "unprocessed"
-	case isDefaultPartition:
-		state = "" // nobody knows when an event in the default partition was last processed
-	case p.NewestProcessed.IsZero():
-		state = "empty"
+	if kept == 0 {
+		return err
 	}
 
-	return []string{p.Name, until, fmt.Sprint(p.Rows), formatBytes(p.Bytes), state}
+	events := plural(kept, "old event")
+	if len(entries) == most {
+		events = "at least " + events
+	}
+
+	fmt.Fprintf(a.err, "warning: kept %s whose messages wait to be published: inbox unpublished\n", events)
+
+	return nil
 }

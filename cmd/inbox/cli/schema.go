@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
+	"encoding/json"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -73,99 +71,18 @@ func (a *app) schema() *cobra.Command {
 	return c
 }
 
-func (a *app) migrate() *cobra.Command {
-	var (
-		dryRun bool
-		tables tableFlags
-	)
+// vschemaOf returns the part of a keyspace's VSchema that shards an inbox.
+func vschemaOf(table, vindex string) string {
+	type object = map[string]any
 
-	c := &cobra.Command{
-		Use:   "migrate",
-		Short: "Create the tables, or update them to this version",
-		Long: `Create the tables, or update them to this version. Pass the flags that match
-your service's options.`,
-		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			a.creates = !dryRun
-
-			ib, err := a.connect(c.Context(), a.options(c, tables)...)
-			if err != nil {
-				return err
-			}
-
-			m, err := ib.Migrations(c.Context())
-
-			switch {
-			case err != nil:
-				return err
-			case m.Applied > m.Known:
-				return newerTablesError(m)
-			case dryRun:
-				return a.print(m.Pending)
-			}
-
-			if err := ib.Migrate(c.Context()); err != nil {
-				return partlyDone{err}
-			}
-
-			text := fmt.Sprintf("the tables of %s have version %d now", a.flags.table, m.Known)
-			if tables.period > 0 {
-				text += ", and the inbox table is partitioned"
-			}
-
-			switch {
-			case m.Pending == "":
-				text = fmt.Sprintf("nothing to do: the tables of %s have version %d", a.flags.table, m.Known)
-			case len(m.Others) > 0:
-				text += "; other inboxes in this database: " + quoteFirstNames(m.Others)
-			}
-
-			_, err = fmt.Fprintln(a.err, text)
-
-			return err
-		},
-	}
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the SQL without running it")
-	tables.addTo(c)
-
-	return c
-}
-
-// tableFlags has the flags that decide how the tables are created.
-type tableFlags struct {
-	period      time.Duration
-	rowSecurity bool
-	shardKey    inbox.Option // or nil
-}
-
-func (t *tableFlags) addTo(c *cobra.Command) {
-	c.Flags().Var((*durationFlag)(&t.period), "partitioning", "partition the inbox table by this `period`, such as 24h")
-	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false,
-		"enable row-level security on the tables (PostgreSQL)")
-	const shardKeyHelp = "give the tables a shard key of this `type`, for Vitess: integer or text"
-	c.Flags().Func("shard-key", shardKeyHelp, func(name string) error {
-		t.shardKey = shardKeyOptions[name]
-		if t.shardKey == nil {
-			return errors.New("want integer or text")
-		}
-
-		return nil
-	})
-}
-
-func (a *app) options(c *cobra.Command, t tableFlags) []inbox.Option {
-	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
-	if c.Flags().Changed("partitioning") {
-		opts = append(opts, inbox.WithPartitioning(t.period))
+	unqualified := table[strings.Index(table, ".")+1:]
+	tables := make(object)
+	for _, suffix := range []string{"", "_outputs", "_payloads", "_steps", "_upkeep", "_migrations"} {
+		tables[unqualified+suffix] = object{"column_vindexes": []object{{"column": "shard_key", "name": vindex}}}
 	}
 
-	if t.rowSecurity {
-		opts = append(opts, inbox.WithRowLevelSecurity())
-	}
+	vschema := object{"sharded": true, "vindexes": object{vindex: object{"type": vindex}}, "tables": tables}
+	text, _ := json.MarshalIndent(vschema, "", "  ") // cannot fail
 
-	if t.shardKey != nil {
-		opts = append(opts, t.shardKey)
-	}
-
-	return opts
+	return string(text)
 }

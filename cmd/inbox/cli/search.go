@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -55,26 +54,6 @@ Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`
 	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
 
 	return c
-}
-
-// searchAll continues a search to its end, and calls found once for each event.
-func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, found func(inbox.Match)) error {
-	seen := make(map[inbox.Key]bool)
-
-	for {
-		page, next, err := ib.SearchMessages(ctx, q)
-		for _, m := range page {
-			if !seen[m.Key] {
-				seen[m.Key] = true
-				found(m)
-			}
-		}
-
-		q.Cursor = next
-		if err != nil || next == "" {
-			return err
-		}
-	}
 }
 
 func matchObject(m inbox.Match) any {

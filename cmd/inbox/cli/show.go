@@ -10,42 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
-
-// eventFlags has the flags that identify an event together with its id.
-type eventFlags struct {
-	consumer, source, at string
-}
-
-func (w *eventFlags) addTo(c *cobra.Command) {
-	c.Flags().StringVar(&w.consumer, "consumer", "", "name of the handler or subscriber")
-	c.Flags().StringVar(&w.source, "source", "", "the event's source, usually its topic")
-	c.Flags().StringVar(&w.at, "time", "",
-		"the event's time as 2006-01-02T15:04:05.999Z, if it came from WithEventTime")
-}
-
-func (w *eventFlags) event(id string) (inbox.Event, error) {
-	ev := inbox.Event{Consumer: w.consumer, Source: w.source, ID: trimLineEnd(id)}
-	if ev.ID == "" {
-		return ev, usage("the event id is empty")
-	}
-
-	if w.at != "" {
-		at, err := time.Parse(time.RFC3339Nano, w.at)
-		if err != nil {
-			return ev, usage("--time: %w", err)
-		}
-
-		ev.Time = at
-	}
-
-	return ev, nil
-}
 
 func (a *app) show() *cobra.Command {
 	var (
@@ -183,15 +152,6 @@ func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 	return keys
 }
 
-// isTimed reports whether an event's id contains its time, as a UUIDv7 or a ULID does.
-func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
-
-func parseKey(text string) (inbox.Key, bool) {
-	id, err := uuid.Parse(text)
-
-	return inbox.Key(id), err == nil
-}
-
 // describeUnrecorded returns what the heartbeats know of an event, for the consumers that have no entry.
 func describeUnrecorded(
 	ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry,
@@ -221,149 +181,4 @@ func notFound(id string, w eventFlags, scan bool, reports []string) string {
 	return fmt.Sprintf("event %q of consumer %q and source %q is not on record: %s; "+
 		"inbox show --scan searches all consumers and sources",
 		id, w.consumer, w.source, causes)
-}
-
-// printRaw writes the payload of the only entry that has a message.
-func (a *app) printRaw(entries []inbox.Entry) error {
-	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return e.Message == nil })
-
-	switch {
-	case len(entries) == 0:
-		return answerNo("the event has no stored message")
-	case len(entries) > 1:
-		return a.refuseAmbiguous(entries)
-	case entries[0].Revision != "":
-		fmt.Fprintln(a.err, "revision", entries[0].Revision)
-	}
-
-	_, err := a.out.Write(entries[0].Message.Payload)
-
-	return err
-}
-
-func (a *app) printEntries(entries []inbox.Entry, payload bool) error {
-	for i, e := range entries {
-		if a.flags.json {
-			if err := a.printJSON(entryOf(e, payload)); err != nil {
-				return err
-			}
-
-			continue
-		}
-
-		if i > 0 {
-			fmt.Fprintln(a.out)
-		}
-
-		if err := a.printEntry(e, payload); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-const timeLayout = "2006-01-02 15:04:05.000 UTC"
-
-func (a *app) printEntry(e inbox.Entry, payload bool) error {
-	var b strings.Builder
-
-	field := func(name, value string) {
-		if value != "" {
-			fmt.Fprintf(&b, "%-13s %s\n", name, bridge.Escape(value))
-		}
-	}
-	when := func(name string, t time.Time) {
-		if !t.IsZero() {
-			field(name, t.UTC().Format(timeLayout)+", "+ago(t))
-		}
-	}
-
-	field("event", e.Event.ID)
-	field("consumer", e.Event.Consumer)
-	field("source", e.Event.Source)
-	field("type", e.Event.Type)
-	field("key", e.Key.String())
-	field("state", describeState(e))
-	when("created", e.Key.Time())
-	when("received", e.ReceivedAt)
-
-	for _, edit := range e.Edits {
-		when("edited", edit.At)
-		field("  by", edit.By)
-		field("  reason", edit.Reason)
-	}
-
-	wasHandled := e.Resolution == nil || e.Resolution.Handled
-	if wasHandled && describePoisonCopy(e.Event) == "" {
-		when("processed", e.ProcessedAt)
-	}
-
-	for _, r := range resolutionsOf(e) {
-		when(string(r.Kind), r.At)
-		field("  by", r.By)
-		field("  reason", r.Reason)
-	}
-
-	when("dead since", e.DeadAt)
-
-	if e.Blocking {
-		field("blocks", describeBlockage(e)+", until it is requeued or discarded")
-	}
-
-	if e.Attempts > 0 {
-		field("attempts", fmt.Sprint(e.Attempts))
-	}
-
-	if e.UnpublishedSince.IsZero() {
-		field("last error", e.LastError)
-	} else {
-		when("waits since", e.UnpublishedSince)
-		field("last error", whyUnpublished(e.LastError))
-	}
-
-	if !e.NextAttemptAt.IsZero() {
-		field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
-	} else if e.State == inbox.StateReceived && e.Message != nil {
-		field("next attempt", "after earlier events of its ordering key")
-	}
-
-	field("revision", e.Revision)
-	field("topic", e.Topic)
-	field("steps done", strings.Join(e.Steps, ", "))
-
-	for _, output := range e.Outputs {
-		description := fmt.Sprintf("message %s, %d bytes", output.UUID, len(output.Payload))
-		if destination := bridge.DescribeDestination(output); destination != "" {
-			description += ", to " + destination
-		}
-
-		field("output", description)
-	}
-
-	if e.State == inbox.StateProcessed && len(e.Outputs) == 0 && e.Resolution == nil && e.Erasure == nil {
-		field("outputs", "none saved; published messages are not kept")
-	}
-
-	if e.Message != nil {
-		field("message", fmt.Sprintf("%s, %d bytes", e.Message.UUID, len(e.Message.Payload)))
-	}
-
-	if payload && e.Message != nil {
-		for _, name := range slices.Sorted(maps.Keys(e.Message.Metadata)) {
-			field("metadata", fmt.Sprintf("%q: %q", name, e.Message.Metadata[name]))
-		}
-	}
-
-	writeHistory(&b, e.History)
-
-	if payload && e.Original != nil {
-		fmt.Fprintf(&b, "\noriginal payload\n%s\n", e.Original.Payload)
-	}
-
-	if payload && e.Message != nil {
-		fmt.Fprintf(&b, "\npayload\n%s\n", e.Message.Payload)
-	}
-
-	return a.print(bridge.EscapeLines(b.String()))
 }

@@ -41,10 +41,3 @@ At most the oldest 1,000 events are listed.`,
 
 	return c
 }
-
-// printList prints entries with their states.
-func (a *app) printList(entries []inbox.Entry) error {
-	return a.printEntryTable("KEY CONSUMER RECEIVED STATE", entries, func(e inbox.Entry) []string {
-		return []string{e.Key.String(), e.Event.Consumer, ago(e.ReceivedAt), shortState(e), e.LastError}
-	})
-}

@@ -2,122 +2,14 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode"
 
 	"github.com/google/uuid"
-	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
-
-const namesHelp = `Name events by key or by event id; "-" reads a list, a CSV file or the output of
---json from standard input. If an id is ambiguous, add --consumer or --source.`
-
-// readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is
-// standard input.
-func (a *app) readNames(args []string) (names []string, err error) {
-	add := func(name string) error {
-		if name == "" {
-			return errors.New("the key is empty")
-		}
-
-		names = append(names, name)
-
-		return nil
-	}
-
-	for _, arg := range args {
-		if arg != "-" {
-			names = append(names, splitNames(arg)...)
-
-			continue
-		}
-
-		reader := idReader{findColumn: findKeyColumn, add: add}
-		if err := reader.read(a.in); err != nil {
-			return nil, usage("standard input: %w", err)
-		}
-	}
-
-	if len(names) == 0 {
-		return nil, usage("the list of keys is empty")
-	}
-
-	return names, nil
-}
-
-// splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part
-// of an id.
-func splitNames(arg string) (names []string) {
-	for line := range strings.FieldsFuncSeq(trimLineEnd(arg), func(r rune) bool { return r == '\r' || r == '\n' }) {
-		words := strings.FieldsFunc(line, func(r rune) bool {
-			return unicode.IsSpace(r) || strings.ContainsRune(`,;"'`, r)
-		})
-		if slices.ContainsFunc(words, func(word string) bool { return uuid.Validate(word) != nil }) {
-			words = []string{line}
-		}
-
-		names = append(names, words...)
-	}
-
-	return names
-}
-
-// findKeyColumn prefers a column of keys to a column of event ids.
-func findKeyColumn(header []string) (int, error) {
-	i, err := findIDColumn(header, "key")
-	if i < 0 {
-		i, err = findIDColumn(header, "")
-	}
-
-	if err != nil {
-		return i, errors.New("it is unclear which column names the events: give it the header key")
-	}
-
-	return i, nil
-}
-
-// scope limits the events that a key or an event id may refer to.
-type scope struct {
-	states           []inbox.State // nil for all
-	unpublished      bool          // also events in other states whose messages wait to be published
-	consumer, source string
-}
-
-func (s *scope) addTo(c *cobra.Command) {
-	c.Flags().StringVar(&s.consumer, "consumer", "", "only events of this consumer")
-	c.Flags().StringVar(&s.source, "source", "", "only events from this source")
-}
-
-func (s *scope) contains(e inbox.Entry) bool {
-	unprocessed := e.State != inbox.StateDead && e.State != inbox.StateProcessed
-	inState := s.states == nil || slices.Contains(s.states, e.State) ||
-		(unprocessed && slices.Contains(s.states, inbox.StateUnprocessed))
-
-	isUnpublished := s.unpublished && !e.UnpublishedSince.IsZero()
-	ofConsumer := s.consumer == "" || e.Event.Consumer == s.consumer
-	ofSource := s.source == "" || e.Event.Source == s.source
-
-	return (inState || isUnpublished) && ofConsumer && ofSource
-}
-
-// listings returns filters that together cover the scope's states. An event may be in several listings.
-func (s *scope) listings() (filters []inbox.Filter) {
-	for _, state := range s.states {
-		filters = append(filters, inbox.Filter{State: state, Brief: true})
-	}
-
-	if s.unpublished {
-		filters = append(filters, inbox.Filter{Unpublished: true, Brief: true})
-	}
-
-	return filters
-}
 
 // resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
 // For an ambiguous id it lists the candidates and fails.
@@ -216,6 +108,15 @@ func (s *scope) lookUpKey(ctx context.Context, ib *inbox.Inbox, name string) ([]
 	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys, WithoutPayloads: true}))
 }
 
+func parseKey(text string) (inbox.Key, bool) {
+	id, err := uuid.Parse(text)
+
+	return inbox.Key(id), err == nil
+}
+
+// isTimed reports whether an event's id contains its time, as a UUIDv7 or a ULID does.
+func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
+
 // hasID reports whether an entry that was read with Filter.Brief has this id. Such an entry has only the printable form
 // of its id, which long ids can share, so the keys are compared too.
 func hasID(e inbox.Entry, id string) bool {
@@ -236,17 +137,17 @@ func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 	})
 }
 
+// refuseAmbiguous lists the events that share an id, and returns the error for them.
+func (a *app) refuseAmbiguous(candidates []inbox.Entry) error {
+	a.listOnStderr(candidates)
+
+	return usage("the id %q is ambiguous: use the keys above, or add --consumer or --source", candidates[0].Event.ID)
+}
+
 // listOnStderr identifies events without changing the output that scripts read.
 func (a *app) listOnStderr(events []inbox.Entry) {
 	for _, e := range events {
 		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n",
 			e.Key, describeState(e), e.Event.ID, e.Event.Consumer, e.Event.Source)
 	}
-}
-
-// refuseAmbiguous lists the events that share an id, and returns the error for them.
-func (a *app) refuseAmbiguous(candidates []inbox.Entry) error {
-	a.listOnStderr(candidates)
-
-	return usage("the id %q is ambiguous: use the keys above, or add --consumer or --source", candidates[0].Event.ID)
 }

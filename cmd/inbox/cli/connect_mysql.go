@@ -3,39 +3,39 @@ package cli
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
+	"fmt"
+	"net/url"
 	"strings"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/watermill-inbox/inbox"
 )
 
-var errNoMessages = errors.New("the command line handles no messages")
-
-// shardKeyOptions has an option for each type of shard key. The command line handles no messages, so the functions only
-// tell the inbox the key's type.
-var shardKeyOptions = map[string]inbox.Option{
-	"integer": inbox.WithShardKey(func(*message.Message) (int64, error) { return 0, errNoMessages }),
-	"text":    inbox.WithShardKey(func(*message.Message) (string, error) { return "", errNoMessages }),
+// isMySQL reports whether dsn is a MySQL or MariaDB URL, or has the driver's own syntax, such as user@tcp(host)/shop.
+func isMySQL(dsn string) bool {
+	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") ||
+		strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
 }
 
-// vschemaOf returns the part of a keyspace's VSchema that shards an inbox.
-func vschemaOf(table, vindex string) string {
-	type object = map[string]any
-
-	unqualified := table[strings.Index(table, ".")+1:]
-	tables := make(object)
-	for _, suffix := range []string{"", "_outputs", "_payloads", "_steps", "_upkeep", "_migrations"} {
-		tables[unqualified+suffix] = object{"column_vindexes": []object{{"column": "shard_key", "name": vindex}}}
+func mysqlConfig(dsn string) (*mysql.Config, error) {
+	if !isMySQL(dsn) {
+		return nil, errors.New("no DSN of MySQL")
 	}
 
-	vschema := object{"sharded": true, "vindexes": object{vindex: object{"type": vindex}}, "tables": tables}
-	text, _ := json.MarshalIndent(vschema, "", "  ") // cannot fail
+	if scheme, _, _ := strings.Cut(dsn, ":"); scheme == "mysql" || scheme == "mariadb" {
+		u, err := url.Parse(dsn)
+		if err != nil {
+			return nil, errors.New("unreadable URL") // err would reveal the password
+		}
 
-	return string(text)
+		password, _ := u.User.Password()
+		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s",
+			u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
+	}
+
+	return mysql.ParseDSN(dsn)
 }
 
 // adaptToServer completes a MySQL configuration, and returns the options that the existing tables need.

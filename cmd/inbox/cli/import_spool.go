@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// collect checks the ids, and writes one per line.
+func (im importer) collect(ctx context.Context, spool io.Writer) (in importResult, err error) {
+	lines := bufio.NewWriter(spool)
+	bar := im.progress("checked", 0)
+	defer bar.end()
+
+	add := func(id string) error {
+		if err := errors.Join(ctx.Err(), checkID(id)); err != nil {
+			return err
+		}
+
+		in.Read++
+		bar.at(in.Read)
+
+		_, err := fmt.Fprintln(lines, id)
+
+		return err
+	}
+
+	if im.query != "" {
+		err = queryIDs(ctx, im.db, im.query, add) // im.open has set im.db
+	} else {
+		in.Column, err = im.readFile(add)
+		if err != nil {
+			err = usageError{err}
+		}
+	}
+
+	if err != nil {
+		return in, err
+	}
+
+	in.Skipped = im.rows.skipped
+
+	return in, lines.Flush()
+}
+
+// checkID refuses values that no delivery would have as its id.
+func checkID(id string) error {
+	switch {
+	case isNull(id):
+		return fmt.Errorf("%q is not an id", bridge.Printable(id))
+	case strings.ContainsFunc(id, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }):
+		return fmt.Errorf("%q is not printable text in UTF-8", bridge.Printable(id))
+	default:
+		return nil
+	}
+}
+
+// isNull reports whether text stands for a missing value, including NULL as COPY, INTO OUTFILE and graphical clients
+// write it.
+func isNull(text string) bool {
+	return bridge.IsPlaceholder(text) ||
+		slices.Contains([]string{`\n`, "(null)", "[null]", "<null>"}, strings.ToLower(text))
+}
+
+// readFile calls add for each selected id in the file. It returns the name of the id column, or "" for a plain list.
+func (im importer) readFile(add func(id string) error) (column string, err error) {
+	text := im.in
+
+	if im.file != "-" {
+		file, err := os.Open(im.file)
+		if err != nil {
+			return "", err
+		}
+		defer file.Close()
+
+		text = file
+	}
+
+	r := idReader{
+		add:        add,
+		findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) },
+	}
+	r.selects = func(cells []string) (bool, error) { return im.rows.selects(r.header, r.column, cells) }
+
+	if im.rows.column != "" {
+		r.noHeader = fmt.Errorf("the first %d lines have no header with the column %q", headLines, im.rows.column)
+	}
+
+	if err := r.read(text); err != nil || r.header == nil {
+		return "", err
+	}
+
+	if r.titles > 0 {
+		fmt.Fprintf(im.err, "warning: skipped %s of text above the header\n", plural(int64(r.titles), "line"))
+	}
+
+	return r.header[r.column], nil
+}
+
+// events reads the spool from its beginning, and shows the progress.
+func (im importer) events(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
+	return func(yield func(inbox.Event, error) bool) {
+		bar := im.progress(doing, total)
+		defer bar.end()
+
+		lines := bufio.NewScanner(io.NewSectionReader(spool, 0, math.MaxInt64))
+		lines.Buffer(nil, math.MaxInt)
+
+		for done := int64(0); lines.Scan(); done++ {
+			bar.at(done)
+
+			if !yield(inbox.Event{Consumer: im.consumer, Source: im.source, ID: lines.Text()}, nil) {
+				return
+			}
+		}
+
+		if err := lines.Err(); err != nil {
+			yield(inbox.Event{}, err)
+		}
+	}
+}
