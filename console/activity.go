@@ -6,29 +6,6 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// rateMinutes is how many complete minutes a consumer's rate covers, besides the minute in progress.
-const rateMinutes = 5
-
-// outcomes are the results of attempts in the last hour.
-type outcomes struct{ Handled, Duplicates, Failed int64 }
-
-func outcomesOf(minutes []inbox.ActivityMinute) (sum outcomes) {
-	for _, m := range minutes {
-		sum.add(outcomes{m.Succeeded, m.Duplicates, m.Failed})
-	}
-
-	return sum
-}
-
-func (o *outcomes) add(other outcomes) {
-	o.Handled += other.Handled
-	o.Duplicates += other.Duplicates
-	o.Failed += other.Failed
-}
-
-// IsZero reports whether heartbeats have counted nothing.
-func (o outcomes) IsZero() bool { return o == outcomes{} }
-
 // activity is the last hour of a consumer.
 type activity struct {
 	outcomes
@@ -83,6 +60,9 @@ func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	return a
 }
 
+// rateMinutes is how many complete minutes a consumer's rate covers, besides the minute in progress.
+const rateMinutes = 5
+
 // recentRate returns the mean per minute over the last rateMinutes complete minutes and the current minute. elapsed is
 // how much of the current minute has passed; it is clamped, because the local clock may differ from the database's.
 func recentRate(values []int64, elapsed time.Duration) float64 {
@@ -90,3 +70,23 @@ func recentRate(values []int64, elapsed time.Duration) float64 {
 
 	return float64(recent.Total()) / (rateMinutes + min(max(elapsed.Minutes(), 0), 1))
 }
+
+// outcomes are the results of attempts in the last hour.
+type outcomes struct{ Handled, Duplicates, Failed int64 }
+
+func outcomesOf(minutes []inbox.ActivityMinute) (sum outcomes) {
+	for _, m := range minutes {
+		sum.add(outcomes{m.Succeeded, m.Duplicates, m.Failed})
+	}
+
+	return sum
+}
+
+func (o *outcomes) add(other outcomes) {
+	o.Handled += other.Handled
+	o.Duplicates += other.Duplicates
+	o.Failed += other.Failed
+}
+
+// IsZero reports whether heartbeats have counted nothing.
+func (o outcomes) IsZero() bool { return o == outcomes{} }

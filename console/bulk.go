@@ -108,12 +108,3 @@ func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbo
 
 	return keysOf(slices.DeleteFunc(letters, func(e inbox.Entry) bool { return e.DeadAt.After(until) })), err
 }
-
-func keysOf(entries []inbox.Entry) []inbox.Key {
-	keys := make([]inbox.Key, len(entries))
-	for i, e := range entries {
-		keys[i] = e.Key
-	}
-
-	return keys
-}

@@ -3,18 +3,13 @@ package console
 import (
 	"cmp"
 	"context"
-	"embed"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"html/template"
-	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or
@@ -49,65 +44,6 @@ func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 	return c, nil
 }
 
-// Option configures the console. An invalid value makes [New] return an error that names the option.
-type Option interface {
-	apply(c *console) error
-}
-
-type optionFunc func(c *console) error
-
-func (f optionFunc) apply(c *console) error { return f(c) }
-
-// WithName sets the name at the top of each page, such as "billing, production", to tell inboxes apart.
-// The default is "Inbox".
-func WithName(name string) Option {
-	return optionFunc(func(c *console) error {
-		if name == "" {
-			return errors.New("WithName: name is empty")
-		}
-
-		c.name = name
-
-		return nil
-	})
-}
-
-// WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is
-// recorded with pauses, marks and the events that the user edits, discards, cancels or erases, see [inbox.Attribution]
-// and [inbox.Resolution]. By default no name is recorded. fn must be safe for concurrent use.
-func WithUser(fn func(r *http.Request) string) Option {
-	return optionFunc(func(c *console) error {
-		if fn == nil {
-			return errors.New("WithUser: function is nil")
-		}
-
-		c.user = fn
-
-		return nil
-	})
-}
-
-// WithTrustedOrigins accepts forms from pages of these origins, each of the form "scheme://host[:port]". Name the
-// console's public address if a proxy replaces the Host header. By default, the console accepts only forms from the
-// host that the request names.
-func WithTrustedOrigins(origins ...string) Option {
-	return optionFunc(func(c *console) error {
-		for _, origin := range origins {
-			if err := c.origins.AddTrustedOrigin(origin); err != nil {
-				return fmt.Errorf("WithTrustedOrigins: %w", err)
-			}
-		}
-
-		return nil
-	})
-}
-
-var errOtherOrigin = problem{
-	http.StatusForbidden, "The form came from another site",
-	"Nothing was changed. If the console runs behind a proxy, " +
-		"add its public address with console.WithTrustedOrigins or --trusted-origin.",
-}
-
 type console struct {
 	ib          *inbox.Inbox
 	name        string
@@ -115,9 +51,6 @@ type console struct {
 	user        func(r *http.Request) string // or nil
 	origins     *http.CrossOriginProtection
 }
-
-// pageTimeout is how long a page waits for the database.
-const pageTimeout = 10 * time.Second
 
 // pages maps the last element of a path to its page. Links between pages are relative, so the console need not know
 // where it is mounted.
@@ -138,16 +71,8 @@ var pages = map[string]struct {
 	"upkeep":      {"Upkeep", (*console).upkeep},
 }
 
-//go:embed style.css
-var style []byte
-
-//go:embed templates/*.html
-var files embed.FS
-
-var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "templates/*.html"))
-
-// styleName changes with the stylesheet, so that browsers can cache it for ever.
-var styleName = fmt.Sprintf("style.css?%08x", crc32.ChecksumIEEE(style))
+// pageTimeout is how long a page waits for the database.
+const pageTimeout = 10 * time.Second
 
 func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
@@ -207,56 +132,8 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// view is what the templates get.
-type view struct {
-	Name, Page, Title, Style string
-	May                      permissions
-	Done                     string // the result of the previous action, see doneText
-	Data                     any
-}
-
-// problem is an error for the reader of a page.
-type problem struct {
-	Status      int
-	Title, Text string
-}
-
-func (p problem) Error() string { return p.Title }
-
-// answer writes a page.
-func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v view) {
-	v.Name = c.name
-	v.Style = styleName
-	v.May = c.permissionsOf(r)
-
-	var b strings.Builder
-	if err := templates.ExecuteTemplate(&b, v.Page+".html", v); err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-
-		return
-	}
-
-	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	w.WriteHeader(status)
-	// html/template passes control and bidirectional characters through.
-	_, _ = io.WriteString(w, bridge.EscapeLines(b.String()))
-}
-
-// answerProblem writes an error page or, for a refused edit, the form with the user's text.
-func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err error) {
-	var refused *refusedEdit
-	if errors.As(err, &refused) {
-		c.answer(w, r, refused.status, view{Page: "edit", Title: pages["edit"].title, Data: refused.page})
-
-		return
-	}
-
-	var p problem
-	if !errors.As(err, &p) {
-		p = problem{
-			http.StatusServiceUnavailable, "The database request failed", strings.TrimPrefix(err.Error(), "inbox: "),
-		}
-	}
-
-	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})
+var errOtherOrigin = problem{
+	http.StatusForbidden, "The form came from another site",
+	"Nothing was changed. If the console runs behind a proxy, " +
+		"add its public address with console.WithTrustedOrigins or --trusted-origin.",
 }

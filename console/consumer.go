@@ -3,9 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -69,52 +67,23 @@ func (c *console) retrying(ctx context.Context, consumer string) ([]inbox.Entry,
 	return found[:min(len(found), listed)], err
 }
 
-// changeConsumer returns an action on the consumer in the form. It leads back to the overview, or to the consumer's
-// page if the form was submitted from there.
-func changeConsumer(do func(c *console, r *http.Request, consumer string) error) action {
-	return func(c *console, r *http.Request) (string, error) {
-		consumer := r.PostFormValue("consumer")
+// instance is a consumer in one process.
+type instance struct {
+	inbox.ProcessConsumer
+	Process inbox.Process
+}
 
-		err := do(c, r, consumer)
-		if errors.Is(err, inbox.ErrNoConsumer) {
-			err = problem{http.StatusBadRequest, "Nothing was changed", "The form names no consumer."}
-		} else if errors.Is(err, inbox.ErrNotPausable) {
-			err = problem{
-				http.StatusConflict, "Nothing was paused",
-				"The consumer runs under the middleware alone. Stop the service instead, " +
-					"or use Inbox.AddHandler (see docs/dead-letters.md).",
+// IsAlive reports whether the process writes heartbeats.
+func (i instance) IsAlive() bool { return i.Process.State == inbox.ProcessAlive }
+
+func instancesOf(consumer string, processes []inbox.Process) (instances []instance) {
+	for _, p := range processes {
+		for _, c := range p.Consumers {
+			if c.Consumer == consumer {
+				instances = append(instances, instance{c, p})
 			}
 		}
-
-		if r.PostFormValue("from") == "consumer" {
-			return "consumer?name=" + url.QueryEscape(consumer), err
-		}
-
-		return "./", err
-	}
-}
-
-func (c *console) pause(r *http.Request, consumer string) error {
-	a, err := c.attribution(r)
-	if err != nil {
-		return err
 	}
 
-	return c.ib.PauseAs(r.Context(), a, consumer)
-}
-
-func (c *console) resume(r *http.Request, consumer string) error {
-	return c.ib.Resume(r.Context(), consumer)
-}
-
-// markAs returns a change that sets or removes a consumer's mark.
-func markAs(mark inbox.ConsumerMark) func(c *console, r *http.Request, consumer string) error {
-	return func(c *console, r *http.Request, consumer string) error {
-		a, err := c.attribution(r)
-		if err != nil {
-			return err
-		}
-
-		return c.ib.MarkConsumer(r.Context(), consumer, mark, a)
-	}
+	return instances
 }

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"iter"
 	"net/http"
 	"slices"
 	"strconv"
@@ -27,6 +28,9 @@ type deadPage struct {
 	Groups []*deadGroup
 	Group  *deadGroup // the chosen group, or nil
 }
+
+// BeforeTime is Before as a time.
+func (p deadPage) BeforeTime() time.Time { return time.UnixMicro(p.Before) }
 
 type deadGroup struct {
 	group
@@ -114,8 +118,25 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 	return p, nil
 }
 
-// BeforeTime is Before as a time.
-func (p deadPage) BeforeTime() time.Time { return time.UnixMicro(p.Before) }
+// newestDeadLetters iterates over dead letters, the newest first. If from is set, it skips those with a later DeadAt.
+func (c *console) newestDeadLetters(ctx context.Context, from time.Time) iter.Seq2[inbox.Entry, error] {
+	f := inbox.Filter{State: inbox.StateDead, Newest: true, Brief: true}
+	if !from.IsZero() {
+		f.OlderThan = max(time.Since(from), 0) // from is on the database's clock, which may be ahead of the local clock
+	}
+
+	return func(yield func(inbox.Entry, error) bool) {
+		for e, err := range c.ib.Entries(ctx, f) {
+			if err == nil && !from.IsZero() && e.DeadAt.After(from) {
+				continue
+			}
+
+			if !yield(e, err) {
+				return
+			}
+		}
+	}
+}
 
 // parseUnixMicro returns the time in a link, which is in microseconds, or the zero time.
 func parseUnixMicro(text string) time.Time {

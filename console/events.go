@@ -3,49 +3,12 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
 )
-
-// eventList is the beginning of a list of events.
-type eventList struct {
-	Consumer string // "" for all
-	Events   []inbox.Entry
-	More     bool // there may be more
-}
-
-// list reads up to maxListed events. It reads for a limited time, because no index finds the events of one consumer.
-func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filter) (eventList, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-
-	l := eventList{Consumer: f.Consumer}
-
-	for e, err := range c.ib.Entries(ctx, f) {
-		timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
-		l.More = len(l.Events) == maxListed || timedOut
-		if l.More {
-			break
-		}
-
-		if err != nil {
-			return l, err
-		}
-
-		l.Events = append(l.Events, e)
-	}
-
-	return l, nil
-}
-
-// unpublished lists the events whose outputs wait to be published, oldest first.
-func (c *console) unpublished(ctx context.Context, r *http.Request) (any, error) {
-	return c.list(ctx, scanTimeout, inbox.Filter{Unpublished: true, Consumer: r.FormValue("consumer"), Brief: true})
-}
 
 // eventsPage lists events that are neither processed nor dead, of one state.
 type eventsPage struct {

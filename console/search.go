@@ -110,27 +110,3 @@ func (c *console) searchFailing(ctx context.Context, q inbox.MessageQuery) (foun
 
 	return found
 }
-
-// blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds
-// the blocked keys of one consumer.
-func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
-	filter := inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}
-	found, err := collect(c.ib.Entries(ctx, filter))
-	if err != nil {
-		return nil, err
-	}
-
-	more := len(found) == maxRead
-
-	if consumer := r.FormValue("consumer"); consumer != "" {
-		found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return e.Event.Consumer != consumer })
-	}
-
-	slices.SortFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
-
-	listed := keysOf(found[:min(len(found), maxListed)]) // only a lookup by key describes the blocked keys
-	filter = inbox.Filter{Keys: listed, State: inbox.StateDead, Blocking: true, WithoutPayloads: true}
-	entries, err := collect(c.ib.Entries(ctx, filter))
-
-	return eventList{Events: entries, More: more || len(found) > maxListed}, err
-}

@@ -10,19 +10,36 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
+// upkeepPage has the duties of Inbox.Run, and the tables that they look after.
+type upkeepPage struct {
+	inbox.Stats
+	HasPurge   bool // some process purges, so it has a retention, even if this inbox has none
+	Partitions []inbox.Partition
+}
+
+func (c *console) upkeep(ctx context.Context, _ *http.Request) (any, error) {
+	stats, err := c.ib.Stats(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	found, err := c.ib.Partitions(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	stats.Retention = cmp.Or(stats.Retention, stats.RecordedRetention)
+	hasPurge := slices.ContainsFunc(stats.Upkeep, func(u inbox.UpkeepStats) bool { return u.Duty == "purge" })
+
+	return upkeepPage{Stats: stats, HasPurge: hasPurge, Partitions: found}, nil
+}
+
 // duties say what each duty of the upkeep does.
 var duties = map[string]string{
 	"purge":        "deletes events that are older than the retention",
 	"dead letters": "discards old dead letters",
 	"partitions":   "creates future partitions and drops expired partitions",
 	"stale":        "reports events that stay unprocessed for too long",
-}
-
-// upkeepPage has the duties of Inbox.Run, and the tables that they look after.
-type upkeepPage struct {
-	inbox.Stats
-	HasPurge   bool // some process purges, so it has a retention, even if this inbox has none
-	Partitions []inbox.Partition
 }
 
 // whyKept says why a partition is still there.
@@ -43,21 +60,4 @@ func whyKept(p inbox.Partition, retention time.Duration) string {
 	default:
 		return "complete"
 	}
-}
-
-func (c *console) upkeep(ctx context.Context, _ *http.Request) (any, error) {
-	stats, err := c.ib.Stats(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	found, err := c.ib.Partitions(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	stats.Retention = cmp.Or(stats.Retention, stats.RecordedRetention)
-	hasPurge := slices.ContainsFunc(stats.Upkeep, func(u inbox.UpkeepStats) bool { return u.Duty == "purge" })
-
-	return upkeepPage{Stats: stats, HasPurge: hasPurge, Partitions: found}, nil
 }

@@ -1,0 +1,79 @@
+package console
+
+import (
+	"embed"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"html/template"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// view is what the templates get.
+type view struct {
+	Name, Page, Title, Style string
+	May                      permissions
+	Done                     string // the result of the previous action, see doneText
+	Data                     any
+}
+
+// answer writes a page.
+func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v view) {
+	v.Name = c.name
+	v.Style = styleName
+	v.May = c.permissionsOf(r)
+
+	var b strings.Builder
+	if err := templates.ExecuteTemplate(&b, v.Page+".html", v); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+
+		return
+	}
+
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(status)
+	// html/template passes control and bidirectional characters through.
+	_, _ = io.WriteString(w, bridge.EscapeLines(b.String()))
+}
+
+// problem is an error for the reader of a page.
+type problem struct {
+	Status      int
+	Title, Text string
+}
+
+func (p problem) Error() string { return p.Title }
+
+// answerProblem writes an error page or, for a refused edit, the form with the user's text.
+func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err error) {
+	var refused *refusedEdit
+	if errors.As(err, &refused) {
+		c.answer(w, r, refused.status, view{Page: "edit", Title: pages["edit"].title, Data: refused.page})
+
+		return
+	}
+
+	var p problem
+	if !errors.As(err, &p) {
+		p = problem{
+			http.StatusServiceUnavailable, "The database request failed", strings.TrimPrefix(err.Error(), "inbox: "),
+		}
+	}
+
+	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})
+}
+
+//go:embed templates/*.html
+var files embed.FS
+
+var templates = template.Must(template.New("").Funcs(functions).ParseFS(files, "templates/*.html"))
+
+//go:embed style.css
+var style []byte
+
+// styleName changes with the stylesheet, so that browsers can cache it for ever.
+var styleName = fmt.Sprintf("style.css?%08x", crc32.ChecksumIEEE(style))

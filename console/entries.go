@@ -1,0 +1,51 @@
+package console
+
+import (
+	"context"
+	"encoding/hex"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// scanTimeout limits reads that no index supports, such as the search for an id that contains no time.
+const scanTimeout = 3 * time.Second
+
+func (c *console) entriesByKey(ctx context.Context, keys ...inbox.Key) ([]inbox.Entry, error) {
+	if len(keys) == 0 { // an empty filter would match every event
+		return nil, nil
+	}
+
+	return collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys}))
+}
+
+func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err error) {
+	for e, err := range entries {
+		if err != nil {
+			return nil, err
+		}
+
+		found = append(found, e)
+	}
+
+	return found, nil
+}
+
+func keysOf(entries []inbox.Entry) []inbox.Key {
+	keys := make([]inbox.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	return keys
+}
+
+// parseKey reads a key as inbox.Key prints it.
+func parseKey(text string) (key inbox.Key, ok bool) {
+	digits, err := hex.DecodeString(strings.ReplaceAll(strings.TrimSpace(text), "-", ""))
+	copy(key[:], digits)
+
+	return key, err == nil && len(digits) == len(key)
+}
