@@ -41,33 +41,18 @@ type line struct {
 	Erasure    *resolutionLine `json:"erasure"`
 }
 
-type resolutionLine struct {
-	Kind    text    `json:"kind"`
-	At      instant `json:"at"`
-	By      text    `json:"by"`
-	Reason  text    `json:"reason"`
-	Handled bool    `json:"handled"`
-}
-
-func (r *resolutionLine) resolution() *inbox.Resolution {
-	if r == nil {
+func (l *line) checkHeader() error {
+	switch {
+	case l.Format != formatName:
+		return errors.New("not an inbox archive")
+	case l.Version < 1:
+		return fmt.Errorf("invalid archive version %d", l.Version)
+	case l.Version > formatVersion:
+		return fmt.Errorf("the archive has version %d, but this library reads versions up to %d: update the library",
+			l.Version, formatVersion)
+	default:
 		return nil
 	}
-
-	return &inbox.Resolution{
-		Kind:    inbox.ResolutionKind(r.Kind),
-		At:      r.At.Time,
-		By:      string(r.By),
-		Reason:  string(r.Reason),
-		Handled: r.Handled,
-	}
-}
-
-type messageLine struct {
-	UUID           text              `json:"uuid"`
-	Metadata       map[string]text   `json:"metadata"`
-	MetadataBase64 map[string][]byte `json:"metadata_base64"`
-	Payload        text              `json:"payload"`
 }
 
 func (l *line) entry() (e inbox.Entry, err error) {
@@ -101,6 +86,35 @@ func (l *line) entry() (e inbox.Entry, err error) {
 	}
 
 	return e, err
+}
+
+type resolutionLine struct {
+	Kind    text    `json:"kind"`
+	At      instant `json:"at"`
+	By      text    `json:"by"`
+	Reason  text    `json:"reason"`
+	Handled bool    `json:"handled"`
+}
+
+func (r *resolutionLine) resolution() *inbox.Resolution {
+	if r == nil {
+		return nil
+	}
+
+	return &inbox.Resolution{
+		Kind:    inbox.ResolutionKind(r.Kind),
+		At:      r.At.Time,
+		By:      string(r.By),
+		Reason:  string(r.Reason),
+		Handled: r.Handled,
+	}
+}
+
+type messageLine struct {
+	UUID           text              `json:"uuid"`
+	Metadata       map[string]text   `json:"metadata"`
+	MetadataBase64 map[string][]byte `json:"metadata_base64"`
+	Payload        text              `json:"payload"`
 }
 
 func (m *messageLine) message() (*message.Message, error) {

@@ -14,6 +14,13 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
+const (
+	formatName    = "inbox-archive"
+	formatVersion = 1
+
+	lineBuffer = 64 << 10 // does not limit a row: longer lines are written, read and skipped in pieces
+)
+
 // lineWriter writes the lines described in FORMAT.md. It does not use encoding/json, which would hold a large payload
 // in memory several times.
 type lineWriter struct{ *bufio.Writer }

@@ -4,17 +4,9 @@ import (
 	"bufio"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/watermill-inbox/inbox"
-)
-
-const (
-	formatName    = "inbox-archive"
-	formatVersion = 1
-
-	lineBuffer = 64 << 10 // does not limit a row: longer lines are written, read and skipped in pieces
 )
 
 // lineReader reads the rows of an object. It needs as much memory as the longest row that is wanted.
@@ -64,20 +56,6 @@ func (l *lineReader) next(wanted func(inbox.Key) bool) (inbox.Entry, error) {
 		if err != nil || wanted(e.Key) {
 			return e, err
 		}
-	}
-}
-
-func (l *line) checkHeader() error {
-	switch {
-	case l.Format != formatName:
-		return errors.New("not an inbox archive")
-	case l.Version < 1:
-		return fmt.Errorf("invalid archive version %d", l.Version)
-	case l.Version > formatVersion:
-		return fmt.Errorf("the archive has version %d, but this library reads versions up to %d: update the library",
-			l.Version, formatVersion)
-	default:
-		return nil
 	}
 }
 
