@@ -24,12 +24,6 @@ const (
 	maxLookupPause = 250 * time.Millisecond
 )
 
-// link identifies a subscription on one connection. Within a link, no message is lost in transit.
-type link struct {
-	sub        *nats.Subscription
-	reconnects uint64
-}
-
 // catchUp keeps the order of ordering keys after a restart, a crash or a lost connection. The server sends new messages
 // at once, but unacked messages only after their NakDelay or AckWait. So the messages of a new link are withheld until
 // all of the consumer's unacked messages have arrived, and are then released in the order of the stream.
@@ -48,18 +42,35 @@ type catchUp struct {
 	withheld   []*prefetch.Entry
 }
 
+// link identifies a subscription on one connection. Within a link, no message is lost in transit.
+type link struct {
+	sub        *nats.Subscription
+	reconnects uint64
+}
+
 func (u *catchUp) isRunning() bool { return !u.began.IsZero() }
 
-// release ends the catch-up, and returns the withheld entries in the order of the stream.
-func (u *catchUp) release() []*prefetch.Entry {
-	entries := u.withheld
-	slices.SortStableFunc(entries, func(a, b *prefetch.Entry) int { return cmp.Compare(a.ID(), b.ID()) })
+// trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
+// to another member or was lost. Call finishArrival once the message has been queued, withheld or dropped.
+func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
+	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
 
-	u.began = time.Time{}
-	u.awaitsLoss = false
-	u.withheld = nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	return entries
+	began, gap := c.catchUp.noteDelivery(current, meta)
+	overtakes = c.frontier.advance(msg.Sub, meta.Sequence.Stream, gap)
+
+	switch {
+	case began:
+		wait.Signal(c.linked)
+	case gap && c.catchUp.isRunning():
+		c.endCatchUp()
+
+		return true
+	}
+
+	return overtakes
 }
 
 // noteDelivery begins a catch-up at the first delivery of a link. It reports whether that has happened, and whether the
@@ -92,41 +103,11 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 	return began, gap
 }
 
-// trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
-// to another member or was lost. Call finishArrival once the message has been queued, withheld or dropped.
-func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
-	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	began, gap := c.catchUp.noteDelivery(current, meta)
-	overtakes = c.frontier.advance(msg.Sub, meta.Sequence.Stream, gap)
-
-	switch {
-	case began:
-		wait.Signal(c.linked)
-	case gap && c.catchUp.isRunning():
-		c.endCatchUp()
-
-		return true
-	}
-
-	return overtakes
-}
-
 func (c *consumer) finishArrival() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	c.catchUp.arriving = 0
-}
-
-// endCatchUp moves the withheld entries to the backlog. The caller holds c.mu.
-func (c *consumer) endCatchUp() {
-	c.backlog = append(c.backlog, c.catchUp.release()...)
-
-	wait.Signal(c.arrived)
 }
 
 // runCatchUps completes each catch-up that trackDelivery begins, until ctx ends.
@@ -240,4 +221,23 @@ func (c *consumer) countHeld(upTo uint64) (count int) {
 	}
 
 	return count
+}
+
+// endCatchUp moves the withheld entries to the backlog. The caller holds c.mu.
+func (c *consumer) endCatchUp() {
+	c.backlog = append(c.backlog, c.catchUp.release()...)
+
+	wait.Signal(c.arrived)
+}
+
+// release ends the catch-up, and returns the withheld entries in the order of the stream.
+func (u *catchUp) release() []*prefetch.Entry {
+	entries := u.withheld
+	slices.SortStableFunc(entries, func(a, b *prefetch.Entry) int { return cmp.Compare(a.ID(), b.ID()) })
+
+	u.began = time.Time{}
+	u.awaitsLoss = false
+	u.withheld = nil
+
+	return entries
 }

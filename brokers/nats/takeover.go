@@ -1,140 +1,186 @@
 package nats
 
 import (
-	"errors"
-	"fmt"
-	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// findConsumer returns the existing consumer with which the preset continues, or nats.ErrConsumerNotFound. It returns
-// another error if the service has a position in a consumer that the preset cannot use, because a new consumer would
-// deliver the whole stream again.
+// The consumer that Watermill's subscriber has created is deleted when that subscriber stops, and its position with it.
+// So a preset that finds such a consumer in use begins a takeover: it writes a bookmark, and looks the consumer up more
+// often. After the deletion, a running instance creates a new consumer, the successor, at the last position that it has
+// seen. An instance that starts in between finds the bookmark, and waits for that successor instead of creating a
+// consumer at the stream's oldest message.
 //
-// There are two candidates: former has the service's name, as with Watermill's DurablePrefix, and own has the name that
-// the preset gives its consumers.
-func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
-	former, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
-	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
-		return nil, err
+// The bookmark is a second consumer that expires by itself. Its Description field stores the position, as a floor: the
+// stream sequence up to which all messages are acked.
+//
+// An interest stream drops a message as soon as no consumer needs it. On such a stream, the bookmark also holds the
+// messages while the service has no other consumer. The instances subscribe to that bookmark, and ack the messages that
+// the service has handled, so that the stream does not fill.
+
+const (
+	// takeoverInterval is how often a subscription looks up a consumer of Watermill during the first takeoverPeriod.
+	// The successor repeats the messages that other instances have acked since the last lookup.
+	takeoverInterval = 200 * time.Millisecond
+	takeoverPeriod   = 10 * time.Minute
+	// holdPeriod limits a takeover on an interest stream, and the life of its abandoned bookmark. The takeover needs a
+	// limit because Watermill's subscriber never deletes its consumer if it is killed.
+	holdPeriod = time.Hour
+	// farewellPeriod is how long an instance keeps an interest stream's bookmark although Watermill's subscriber has
+	// gone. That subscriber may be about to delete its consumer, and the stream would then drop the unhandled messages.
+	farewellPeriod = time.Minute
+
+	// presenceSuffix follows the deliver subject in the subject on which instances confirm that there is no takeover.
+	presenceSuffix = ".no-takeover"
+)
+
+// takeover is a subscription's use of a consumer that Watermill's subscriber may delete.
+type takeover struct {
+	former   *nats.ConsumerInfo // the consumer that is being taken over
+	began    time.Time
+	period   time.Duration // the time after which the takeover ends on an interest stream
+	activeAt time.Time     // when a pull consumer last made progress or had no messages
+
+	mark     *nats.ConsumerInfo   // the bookmark; nil if there is none
+	markedAt time.Time            // when this instance last wrote the bookmark
+	holding  *nats.Subscription   // the subscription to the bookmark of an interest stream
+	unacked  map[uint64]*nats.Msg // the messages from holding, by stream sequence
+}
+
+// trackTakeover begins, continues or ends a takeover, as a report of the preset's consumer requires.
+func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
+	ruledOut := c.presence.IsValid() && c.presence.Subject == info.Config.DeliverSubject+presenceSuffix
+	if ruledOut { // see ruleOutTakeover
+		return
 	}
 
-	own, err := s.lookUpOptional(stream, s.consumerName(topic))
-	if err != nil {
-		return nil, err
-	}
+	t := c.takeover
 
 	switch {
-	case own != nil && own.PushBound: // another instance uses own, and all instances must share a consumer
-		return own, nil
-	case former == nil:
-		return s.findWithoutDurable(stream, topic, own)
-	case isPush(former) && readsTopic(former.Config, stream, topic):
-		superseded := own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former)
-		if superseded {
-			return own, nil
-		}
-
-		return former, nil
-	case own != nil:
-		return own, nil
-	case !overlapsAny(filtersOf(former.Config), topic): // former serves another topic of this service
-		return nil, nats.ErrConsumerNotFound
+	case t == nil:
+		c.leaveTakeover() // stops the answers for an earlier deliver subject
+		c.considerTakeover(info)
+	case t.isReplacedBy(info):
+		c.retireBookmark(t.mark)
+		c.leaveTakeover()
+		c.considerTakeover(info)
+	case !t.holdsMessages(): // the bookmark needs no care, and the takeover has no time limit
+	case time.Since(t.began) < t.period:
+		c.continueHolding(info)
+	default:
+		c.stopHolding(info)
 	}
-
-	return s.adopt(former, topic)
 }
 
-// readsTopic reports whether a consumer filters by the topic, or reads a whole stream that is named after the topic.
-func readsTopic(config nats.ConsumerConfig, stream, topic string) bool {
-	return config.FilterSubject == topic || (stream == topic && config.FilterSubject == "")
+// isReplacedBy reports whether info describes a replacement of the consumer that is being taken over. A new deliver
+// subject alone is no replacement: Watermill's subscriber unsubscribes before it deletes the consumer, and an instance
+// may move the consumer in between. isSameConsumer tolerates a small difference between the creation times, but a
+// consumer that has moved must have exactly the same time.
+func (t *takeover) isReplacedBy(info *nats.ConsumerInfo) bool {
+	moved := t.former.Config.DeliverSubject != info.Config.DeliverSubject
+
+	return !isSameConsumer(t.former, info) || (moved && !t.former.Created.Equal(info.Created))
 }
 
-// findWithoutDurable looks for the service's position if no consumer has the service's name. own may be nil.
-func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.ConsumerInfo) (*nats.ConsumerInfo, error) {
-	if own == nil && stream == topic { // Watermill's pkg/jetstream reads only such streams
-		grouped, err := s.lookUpOptional(stream, "watermill__"+s.durable.Name+"__"+topic)
-
-		switch {
-		case err != nil:
-			return nil, err
-		case grouped != nil && grouped.Config.Durable == "":
-			// This is a GroupedConsumer, which the server deletes 5 s after the last pull. awaitTurn waits for that.
-			return grouped, nil
-		case grouped != nil:
-			return s.adopt(grouped, topic)
-		}
+// considerTakeover begins a takeover if the consumer may still be deleted.
+func (c *consumer) considerTakeover(info *nats.ConsumerInfo) {
+	switch {
+	case !isPush(info): // a preset cannot read a pull consumer, so it always needs a successor
+		c.beginTakeover(info, holdPeriod)
+	case !c.mayBeFromWatermill(info): // there is nothing to take over
+	case info.PushBound && !c.isUsedByPreset(info.Config.DeliverSubject): // Watermill's subscriber may be running
+		c.beginTakeover(info, holdPeriod)
+	default:
+		c.inheritConsumer(info)
 	}
-
-	successor, err := s.resumeFromBookmark(stream, topic)
-	if !errors.Is(err, nats.ErrConsumerNotFound) {
-		return successor, err
-	}
-
-	if own != nil {
-		return own, nil
-	}
-
-	// A successor (see bookmark.go) may have replaced the bookmark since the first lookup.
-	late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name))
-	if late != nil && overlapsAny(filtersOf(late.Config), topic) {
-		return s.adopt(late, topic)
-	}
-
-	return nil, err
 }
 
-// lookUpOptional returns nil for a consumer that does not exist, cannot exist, or is hidden by the user's permissions.
-func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, error) {
-	info, err := s.js.ConsumerInfo(stream, name)
-	hidden := isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil
-
-	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) || hidden {
-		return nil, nil // these errors mean that there is no consumer to use
-	}
-
-	return info, err
+// mayBeFromWatermill reports whether Watermill's subscriber may have created a push consumer. Such a consumer does not
+// have the preset's name, and the NATS client has chosen its deliver subject.
+func (c *consumer) mayBeFromWatermill(info *nats.ConsumerInfo) bool {
+	return info.Name != c.consumerName(c.topic) && clientInbox.MatchString(info.Config.DeliverSubject)
 }
 
-// adopt returns former if the preset can use it, and otherwise an error that says how to continue at its position.
-func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.ConsumerInfo, error) {
-	info, err := s.js.StreamInfo(former.Stream)
-	if err != nil {
-		return nil, fmt.Errorf("looking up the stream's subjects: %w", err)
+// inheritConsumer handles a consumer that Watermill's subscriber seems to have left without deleting it. Such a
+// consumer needs no takeover, unless an earlier takeover has left a bookmark that holds messages. Without acks, that
+// bookmark would fill the stream, so a short takeover acks its messages.
+func (c *consumer) inheritConsumer(info *nats.ConsumerInfo) {
+	leftover, _ := c.lookUpOptional(info.Stream, c.bookmarkName(c.topic))
+	if !isHoldingBookmark(leftover) {
+		c.ruleOutTakeover(info, leftover)
+
+		return
 	}
 
-	err = checkMaxDeliver(former)
-	if err == nil {
-		err = checkAdoptable(info.Config, former, topic)
-	}
-
-	if err != nil {
-		return nil, fmt.Errorf("%w; to replace it, create the push consumer %q with explicit acks, a deliver group, "+
-			"a deliver subject from NewInbox() of nats.go, the filter %q and the start sequence %d, "+
-			"and delete the old consumer once it is unused (on a work queue, only delete it)",
-			err, s.consumerName(topic), topic, ackFloorOf(former)+1)
-	}
-
-	return former, nil
+	c.beginTakeover(info, farewellPeriod)
+	c.expireBookmark(c.takeover.mark, shortLifetime)
 }
 
-// checkAdoptable returns an error unless the consumer pushes exactly the messages of the topic. With other subjects,
-// the preset would either give the handler messages that it has not asked for, or leave them unread.
-func checkAdoptable(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
-	if !isPush(consumer) {
-		return errors.New("cannot continue with a pull consumer")
+func (c *consumer) beginTakeover(former *nats.ConsumerInfo, period time.Duration) {
+	now := time.Now()
+	c.takeover = &takeover{
+		former:   former,
+		began:    now,
+		period:   period,
+		activeAt: now,
+		unacked:  make(map[uint64]*nats.Msg),
 	}
 
-	stored := storedSubjects(stream)
-	delivered := selectSubjects(stored, filtersOf(consumer.Config))
-	wanted := selectSubjects(stored, []string{topic})
-
-	if !coversAll(wanted, delivered) || !coversAll(delivered, wanted) {
-		return fmt.Errorf("it delivers %q, but the topic is %q", strings.Join(delivered, ", "), topic)
+	if err := c.createBookmark(c.takeover); err != nil {
+		bridge.LogError(c.logger, "nats-bookmark-failed", withRefusal(c.conn, err), c.fields)
 	}
-
-	return nil
 }
 
-func isPush(consumer *nats.ConsumerInfo) bool { return consumer.Config.DeliverSubject != "" }
+// continueHolding lets an interest stream remove the messages that the service has handled, and refreshes the bookmark.
+func (c *consumer) continueHolding(info *nats.ConsumerInfo) {
+	c.takeover.release(ackFloorOf(info))
+
+	if time.Since(c.takeover.markedAt) > shortLifetime/2 { // the bookmark may have expired during an outage
+		c.updateBookmark()
+	}
+}
+
+// stopHolding ends a takeover on an interest stream whose period is over, although the consumer still exists.
+func (c *consumer) stopHolding(info *nats.ConsumerInfo) {
+	c.expireBookmark(c.takeover.mark, releasedLifetime)
+	c.leaveTakeover()
+
+	switch {
+	case !isPush(info): // a pull consumer still needs a successor
+		c.beginTakeover(info, holdPeriod)
+	case c.mayBeFromWatermill(info): // assume that Watermill's subscriber was killed
+		leftover, _ := c.lookUpOptional(info.Stream, c.bookmarkName(c.topic))
+		c.ruleOutTakeover(info, leftover)
+	}
+}
+
+// leaveTakeover forgets the takeover, and stops answering isUsedByPreset. Either subscription may be nil, for which
+// Unsubscribe only returns an error.
+func (c *consumer) leaveTakeover() {
+	if c.takeover != nil {
+		_ = c.takeover.holding.Unsubscribe()
+	}
+
+	_ = c.presence.Unsubscribe()
+	c.takeover = nil
+}
+
+// ruleOutTakeover records that the consumer needs no takeover, by answering the starting instances that ask in
+// isUsedByPreset. It also lets a leftover bookmark expire. leftover may be nil.
+func (c *consumer) ruleOutTakeover(info, leftover *nats.ConsumerInfo) {
+	c.presence, _ = c.conn.Subscribe(info.Config.DeliverSubject+presenceSuffix, func(msg *nats.Msg) {
+		_ = msg.Respond([]byte(presenceSuffix))
+	})
+	c.expireBookmark(leftover, shortLifetime)
+}
+
+// isUsedByPreset reports whether a running instance confirms that it uses the consumer without a takeover. The server
+// does not say who subscribes to a consumer.
+func (c *consumer) isUsedByPreset(subject string) bool {
+	reply, err := c.conn.Request(subject+presenceSuffix, nil, time.Second)
+
+	return err == nil && string(reply.Data) == presenceSuffix
+}

@@ -65,6 +65,23 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 	return true, nil
 }
 
+// takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances.
+// On a common subject, each instance would receive every message.
+func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
+	if !c.hasGeneratedSubject(info) {
+		return errUpdateRefused
+	}
+
+	own := holder{subject: c.conn.NewInbox() + successorSuffix}
+
+	err := c.occupy(info, own, noQueueGroup, func(msg *nats.Msg, _ uint64) { c.receive(msg) })
+	if err == nil {
+		c.accepted.Config.DeliverSubject = c.sub.Subject
+	}
+
+	return err
+}
+
 // keepWaiting takes the next report of the consumer that the preset waits for, and calls awaitTurn again through
 // resubscribe. If a pull consumer has messages but makes no progress for pullPatience, keepWaiting creates its
 // successor (see bookmark.go) instead. If the pull consumer's subscriber was only slow, that costs duplicates.
@@ -92,23 +109,6 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 	err := w.completeTakeover(stream, ackFloorOf(info))
 	if err == nil {
 		w.audit = w.newAudit()
-	}
-
-	return err
-}
-
-// takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances.
-// On a common subject, each instance would receive every message.
-func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
-	if !c.hasGeneratedSubject(info) {
-		return errUpdateRefused
-	}
-
-	own := holder{subject: c.conn.NewInbox() + successorSuffix}
-
-	err := c.occupy(info, own, noQueueGroup, func(msg *nats.Msg, _ uint64) { c.receive(msg) })
-	if err == nil {
-		c.accepted.Config.DeliverSubject = c.sub.Subject
 	}
 
 	return err

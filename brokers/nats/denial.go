@@ -1,0 +1,44 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+)
+
+// denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.
+func denialOf(conn *nats.Conn, suffix string) error {
+	last := conn.LastError()
+	if errors.Is(last, nats.ErrPermissionViolation) && strings.Contains(last.Error(), suffix+`"`) {
+		return last
+	}
+
+	return nil
+}
+
+// withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied
+// request. It returns any other err, including nil, unchanged.
+func withRefusal(conn *nats.Conn, err error) error {
+	last := conn.LastError()
+	denied := errors.Is(last, nats.ErrPermissionViolation) && !isHarmlessDenial(last)
+
+	if isTimeout(err) && denied && !errors.Is(err, last) {
+		return fmt.Errorf("%w: %w", err, last)
+	}
+
+	return err
+}
+
+// isHarmlessDenial reports whether a denial concerns an optional permission. Without such a permission, a [bookmark]
+// only stays longer.
+func isHarmlessDenial(denial error) bool {
+	return strings.Contains(denial.Error(), presenceSuffix) ||
+		strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)
+}
+
+func isTimeout(err error) bool {
+	return errors.Is(err, nats.ErrTimeout) || errors.Is(err, context.DeadlineExceeded)
+}
