@@ -13,6 +13,14 @@ import (
 
 var errSplitKey = errors.New("kafka: one ordering key arrived on two partitions")
 
+// warnOfSplitKey logs the first record whose ordering key has also arrived on another partition.
+func (c *consumer) warnOfSplitKey(key string, record *sarama.ConsumerMessage) {
+	if other, split := c.keyPartitions.observe(key, record.Partition); split {
+		bridge.LogError(c.logger, "kafka-split-key", errSplitKey,
+			c.fields.Add(delivery{c, record}.Fields()).Add(watermill.LogFields{"kafka_other_partition": other}))
+	}
+}
+
 // keyPartitions remembers the partitions of recent ordering keys, in 64 kB. A key replaces any other key in its slot,
 // which can only delay a detection. It is safe for concurrent use.
 type keyPartitions struct {
@@ -50,12 +58,4 @@ func (k *keyPartitions) observe(key string, partition int32) (previous int32, sp
 	*slot = keyPartition{hash: hash, partition: partition}
 
 	return 0, false
-}
-
-// warnOfSplitKey logs the first record whose ordering key has also arrived on another partition.
-func (c *consumer) warnOfSplitKey(key string, record *sarama.ConsumerMessage) {
-	if other, split := c.keyPartitions.observe(key, record.Partition); split {
-		bridge.LogError(c.logger, "kafka-split-key", errSplitKey,
-			c.fields.Add(delivery{c, record}.Fields()).Add(watermill.LogFields{"kafka_other_partition": other}))
-	}
 }

@@ -3,12 +3,12 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -20,48 +20,6 @@ var (
 
 // deliverAll is the start offset with which feed skips no record.
 const deliverAll int64 = 0
-
-// groupOffsets has the group's committed offsets for a topic, by partition. Partitions without an offset are absent.
-type groupOffsets map[int32]*sarama.OffsetFetchResponseBlock
-
-// inherited reports whether another kind of consumer has committed offsets. This package's commits carry a stamp.
-func (o groupOffsets) inherited() bool {
-	for _, block := range o {
-		if !topicStamp(block.Metadata).valid() {
-			return true
-		}
-	}
-
-	return false
-}
-
-// fetchOffsets returns the offsets of these partitions, and of the topic's other known partitions.
-func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
-	admin, err := sarama.NewClusterAdminFromClient(a.client) // not closed, since that would close the client
-	if err != nil {
-		return nil, err
-	}
-
-	others, _ := a.client.Partitions(a.topic) // from the client's cache
-	all := slices.Concat(partitions, others)
-	slices.Sort(all)
-	all = slices.Compact(all)
-
-	answer, err := admin.ListConsumerGroupOffsets(a.config.ConsumerGroup, map[string][]int32{a.topic: all})
-	if err != nil {
-		return nil, err
-	}
-
-	offsets := make(groupOffsets)
-
-	for _, partition := range all {
-		if block := answer.GetBlock(a.topic, partition); block != nil && block.Offset >= 0 {
-			offsets[partition] = block
-		}
-	}
-
-	return offsets, nil
-}
 
 // resolveStartOffset handles a claim for which the group has no offset, or an offset that is out of range. sarama then
 // starts at Consumer.Offsets.Initial silently, so this method logs which records are skipped or repeated. It returns
@@ -99,6 +57,35 @@ func (a *assignment) resolveStartOffset(
 	}
 
 	return first, nil
+}
+
+// commitNewestOffset makes a group without a valid offset begin with the next published record, and returns that
+// record's offset. sarama may begin with an older record, and does not say which, so feed skips the older records. The
+// offset is committed before any delivery. Otherwise the partition's next owner would start at a newer offset, and skip
+// records that nobody has acked.
+func (a *assignment) commitNewestOffset(
+	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
+) (first int64) {
+	first = claim.HighWaterMarkOffset()
+	a.setOffset(session, claim.Partition(), first)
+
+	for session.Context().Err() == nil {
+		session.Commit() // does not say whether it succeeded
+
+		err := a.checkCommitted(claim.Partition(), first)
+		if err == nil {
+			break
+		}
+
+		if session.Context().Err() == nil { // otherwise a rebalance has interrupted the commit
+			err = fmt.Errorf("committing the group's first offset of partition %d: %w", claim.Partition(), err)
+			a.logClientError(err)
+		}
+
+		wait.Sleep(session.Context(), a.config.ReconnectRetrySleep)
+	}
+
+	return first
 }
 
 // logStart logs which records a partition skips or repeats by starting at the offset first. end is the offset after the

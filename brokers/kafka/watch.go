@@ -14,6 +14,31 @@ import (
 // watchInterval is how often a session checks its topic.
 const watchInterval = 5 * time.Second
 
+// watch reports the health of the subscription during a session. It ends the session when the topic has a new stamp,
+// which means that the topic was recreated (see topicStamp). The next session rewinds the offsets.
+func (a *assignment) watch(session sarama.ConsumerGroupSession) {
+	ctx := session.Context()
+
+	for wait.Sleep(ctx, watchInterval) {
+		state, err := a.fetchState(session)
+
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil || state.problem != nil:
+			a.health.Lost(errors.Join(err, state.problem))
+		default:
+			a.health.Regained()
+		}
+
+		if state.stamp != "" && state.stamp != a.stamp {
+			a.endSession()
+
+			return
+		}
+	}
+}
+
 // topicState is the group coordinator's view of the topic.
 type topicState struct {
 	stamp   topicStamp
@@ -53,31 +78,6 @@ func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState
 	}
 
 	return state, nil
-}
-
-// watch reports the health of the subscription during a session. It ends the session when the topic has a new stamp,
-// which means that the topic was recreated (see topicStamp). The next session rewinds the offsets.
-func (a *assignment) watch(session sarama.ConsumerGroupSession) {
-	ctx := session.Context()
-
-	for wait.Sleep(ctx, watchInterval) {
-		state, err := a.fetchState(session)
-
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil || state.problem != nil:
-			a.health.Lost(errors.Join(err, state.problem))
-		default:
-			a.health.Regained()
-		}
-
-		if state.stamp != "" && state.stamp != a.stamp {
-			a.endSession()
-
-			return
-		}
-	}
 }
 
 // explainUnknownTopic adds errDeleted to sarama's "unknown topic" for a preset. A preset has seen or created its topic
