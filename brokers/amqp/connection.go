@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -56,6 +55,34 @@ func newConnection(config wmamqp.ConnectionConfig, set settings, logger watermil
 	c.open, c.markClose = context.WithCancel(context.Background())
 
 	return c, nil
+}
+
+// reusableConfig returns a configuration of the client that is good for more than one connection: the client blanks the
+// passwords in values of its own types as soon as it has connected.
+func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
+	kept := amqp.Config{}
+	if config.AmqpConfig != nil {
+		kept = *config.AmqpConfig
+	}
+
+	kept.Recovery = nil                                                           // the subscriber reconnects itself
+	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // the caller may share it
+	kept.Properties = maps.Clone(kept.Properties)                                 // the client adds its capabilities
+	kept.SASL = slices.Clone(kept.SASL)
+
+	// The anonymous structs hide the types from the client, so that it does not blank the passwords.
+	for i, auth := range kept.SASL {
+		switch auth := auth.(type) {
+		case *amqp.PlainAuth:
+			copied := *auth
+			kept.SASL[i] = struct{ amqp.Authentication }{&copied}
+		case *amqp.AMQPlainAuth:
+			copied := *auth
+			kept.SASL[i] = struct{ amqp.Authentication }{&copied}
+		}
+	}
+
+	return &kept
 }
 
 // connect returns the current connection, and dials if there is none.
@@ -181,54 +208,6 @@ func (c *connection) inspect(ctx context.Context, name string) (state amqp.Queue
 	})
 
 	return state, err
-}
-
-// hasCode reports whether the server has refused a request on a channel with this reply code. It checks the error's
-// origin, because the client makes up errors with the same codes when it cannot log in.
-func hasCode(err error, code int) bool {
-	var refusal *amqp.Error
-
-	return errors.As(err, &refusal) && refusal.Server && refusal.Code == code
-}
-
-// isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with
-// each attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command, so
-// every error of the client counts, except AccessRefused, which stands for a failed login.
-func isNetworkFailure(err error) bool {
-	var failure *amqp.Error
-	if errors.As(err, &failure) {
-		return !failure.Server && failure.Code != amqp.AccessRefused
-	}
-
-	return errors.As(err, new(*net.OpError))
-}
-
-// reusableConfig returns a configuration of the client that is good for more than one connection: the client blanks the
-// passwords in values of its own types as soon as it has connected.
-func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
-	kept := amqp.Config{}
-	if config.AmqpConfig != nil {
-		kept = *config.AmqpConfig
-	}
-
-	kept.Recovery = nil                                                           // the subscriber reconnects itself
-	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // the caller may share it
-	kept.Properties = maps.Clone(kept.Properties)                                 // the client adds its capabilities
-	kept.SASL = slices.Clone(kept.SASL)
-
-	// The anonymous structs hide the types from the client, so that it does not blank the passwords.
-	for i, auth := range kept.SASL {
-		switch auth := auth.(type) {
-		case *amqp.PlainAuth:
-			copied := *auth
-			kept.SASL[i] = struct{ amqp.Authentication }{&copied}
-		case *amqp.AMQPlainAuth:
-			copied := *auth
-			kept.SASL[i] = struct{ amqp.Authentication }{&copied}
-		}
-	}
-
-	return &kept
 }
 
 func (c *connection) close() error {

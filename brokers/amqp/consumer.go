@@ -14,7 +14,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -105,95 +104,6 @@ func (s *Subscriber) newSubscription(fields watermill.LogFields) *prefetch.Subsc
 	})
 }
 
-// link is a channel with a consumer.
-type link struct {
-	channel    *amqp.Channel
-	tag        string
-	deliveries <-chan amqp.Delivery
-	lost       <-chan *amqp.Error
-}
-
-// build declares the topology.
-func (c *consumer) build(ctx context.Context) error {
-	if c.isPreset() {
-		return c.topology.ensure(ctx)
-	}
-
-	return c.connection.withChannel(ctx, c.buildConfigured)
-}
-
-func (c *consumer) buildConfigured(channel *amqp.Channel) error {
-	return c.config.TopologyBuilder.BuildTopology(channel, c.params, c.config, c.logger)
-}
-
-// open declares the topology, and starts consuming on a new channel.
-func (c *consumer) open(ctx context.Context) (link, error) {
-	if c.isPreset() {
-		if err := c.topology.ensure(ctx); err != nil {
-			return link{}, err
-		}
-
-		c.topology.logWeaknesses()
-	}
-
-	channel, err := c.connection.channel(ctx)
-	if err != nil {
-		return link{}, err
-	}
-
-	l, err := c.startOn(channel)
-	if err != nil {
-		_ = channel.Close()
-	}
-
-	return l, err
-}
-
-func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
-	if !c.isPreset() {
-		// Declare on the consuming channel, which remembers a queue name that the server chose.
-		if err := c.buildConfigured(channel); err != nil {
-			return link{}, err
-		}
-	}
-
-	consume := c.config.Consume
-	l = link{channel: channel, tag: consume.Consumer, lost: channel.NotifyClose(make(chan *amqp.Error, 1))}
-
-	if l.tag == "" {
-		l.tag = "watermill-" + watermill.NewShortUUID()
-	}
-
-	if err := channel.Qos(c.settings.Prefetch, consume.Qos.PrefetchSize, consume.Qos.Global); err != nil {
-		return link{}, fmt.Errorf("setting Config.Consume.Qos, with prefetch %d: %w", c.settings.Prefetch, err)
-	}
-
-	const autoAck = false
-
-	l.deliveries, err = channel.Consume(
-		c.params.QueueName, l.tag, autoAck, consume.Exclusive, consume.NoLocal, consume.NoWait, consume.Arguments)
-	if err != nil {
-		return link{}, fmt.Errorf("consuming from queue %q: %w", c.params.QueueName, err)
-	}
-
-	return l, nil
-}
-
-// logOtherConsumers logs a message if the queue has other consumers. That is not an error: the server reports only
-// their number, and instances of one service share a queue on purpose.
-func (c *consumer) logOtherConsumers(ctx context.Context) {
-	declared, err := c.connection.inspect(ctx, c.params.QueueName)
-	if err != nil { // the user may lack the permission
-		return
-	}
-
-	if others := declared.Consumers - 1; others > 0 {
-		c.logger.Info("The queue has other consumers, and each message goes to only one of them. If they are not "+
-			"instances of the same service, each service needs its own queue, bound to the producers' exchange",
-			c.fields.Add(watermill.LogFields{"other_consumers": others}))
-	}
-}
-
 // run consumes until the Subscribe ends, on a new channel whenever the channel is lost.
 func (c *consumer) run(ctx context.Context, l link) {
 	defer c.subscription.Close()
@@ -211,35 +121,6 @@ func (c *consumer) run(ctx context.Context, l link) {
 
 		l = next
 	}
-}
-
-// reopen tries to open a channel until it succeeds. It returns false if the Subscribe ends before.
-func (c *consumer) reopen(ctx context.Context) (link, bool) {
-	pauses := c.connection.pauses()
-	logged := ""
-
-	for pause := reopenPause; wait.Sleep(ctx, pause); pause = pauses.NextBackOff() {
-		l, err := c.open(ctx)
-		if err == nil {
-			c.health.Regained()
-
-			return l, true
-		}
-
-		if ctx.Err() != nil {
-			break
-		}
-
-		c.health.Lost(err)
-
-		// health.Lost logs only once a minute, so log a new reason here at once: it may need an operator.
-		if !isNetworkFailure(err) && err.Error() != logged {
-			logged = err.Error()
-			bridge.LogError(c.logger, "rabbitmq-consume-failed", err, c.fields)
-		}
-	}
-
-	return link{}, false
 }
 
 // consume passes a channel's deliveries to the subscription until the channel is lost, the server cancels the consumer,
@@ -273,6 +154,27 @@ func (c *consumer) consume(ctx context.Context, l link) {
 	watching.Wait()
 }
 
+// feed moves deliveries into the window, the subscription's set of unfinished messages. It returns true if the
+// Subscribe ends, and false if the channel is lost or the server cancels the consumer.
+func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) (subscribeEnded bool) {
+	for ctx.Err() == nil {
+		select {
+		case delivered, ok := <-l.deliveries:
+			if !ok {
+				return ctx.Err() != nil
+			}
+
+			entry := src.Prepare(c.delivery(delivered))
+			if !src.Add(entry) {
+				return ctx.Err() != nil
+			}
+		case <-ctx.Done():
+		}
+	}
+
+	return true
+}
+
 // watch reports the health of the subscription until its channel is closed.
 func (c *consumer) watch(ctx context.Context, l link) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -300,27 +202,6 @@ func (c *consumer) watch(ctx context.Context, l link) {
 			return
 		}
 	}
-}
-
-// feed moves deliveries into the window, the subscription's set of unfinished messages. It returns true if the
-// Subscribe ends, and false if the channel is lost or the server cancels the consumer.
-func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) (subscribeEnded bool) {
-	for ctx.Err() == nil {
-		select {
-		case delivered, ok := <-l.deliveries:
-			if !ok {
-				return ctx.Err() != nil
-			}
-
-			entry := src.Prepare(c.delivery(delivered))
-			if !src.Add(entry) {
-				return ctx.Err() != nil
-			}
-		case <-ctx.Done():
-		}
-	}
-
-	return true
 }
 
 // end lets running handlers finish. An ordered consumer is not cancelled first: another consumer would get messages
