@@ -9,26 +9,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
-// Stop makes the source accept and dispatch no more messages.
-func (src *Source) Stop() {
-	src.s.mu.Lock()
-	defer src.s.mu.Unlock()
+// Drain ends the source, and returns how many messages still have a running handler.
+//
+// Drain waits for handlers like [Source.Wait], and their acks reach the broker meanwhile. A message without an ordering
+// key is returned to the broker as soon as no handler has it. A message with a key stays until the wait is over, since
+// a handler could be working on the same key. Drain then returns all remaining messages, and later acks do nothing.
+//
+// If the broker still delivers to this source, returned messages may come back to it.
+func (src *Source) Drain(why error, grace, timeout time.Duration) (abandoned int) {
+	src.Stop()
+	src.returnUnordered()
+	src.wait(why, grace, timeout, src.returnUnordered)
 
-	src.stop()
+	rest, abandoned := src.end(why)
+	returnAll(rest)
+
+	return abandoned
 }
 
-func (src *Source) stop() {
-	if src.stopping {
-		return
-	}
-
-	src.stopping = true
-	close(src.stopped)
-	delete(src.s.blocked, src)
-
-	if src.running == 0 {
-		close(src.idle)
-	}
+// Drop ends the source at once, without returning messages: the broker has already taken them back.
+func (src *Source) Drop(why error) {
+	src.end(why)
 }
 
 // Wait stops the source, and waits until no handler is running or the timeout is over. After grace, the contexts of
@@ -60,27 +61,26 @@ func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 	}
 }
 
-// Drain ends the source, and returns how many messages still have a running handler.
-//
-// Drain waits for handlers like [Source.Wait], and their acks reach the broker meanwhile. A message without an ordering
-// key is returned to the broker as soon as no handler has it. A message with a key stays until the wait is over, since
-// a handler could be working on the same key. Drain then returns all remaining messages, and later acks do nothing.
-//
-// If the broker still delivers to this source, returned messages may come back to it.
-func (src *Source) Drain(why error, grace, timeout time.Duration) (abandoned int) {
-	src.Stop()
-	src.returnUnordered()
-	src.wait(why, grace, timeout, src.returnUnordered)
+// Stop makes the source accept and dispatch no more messages.
+func (src *Source) Stop() {
+	src.s.mu.Lock()
+	defer src.s.mu.Unlock()
 
-	rest, abandoned := src.end(why)
-	returnAll(rest)
-
-	return abandoned
+	src.stop()
 }
 
-// Drop ends the source at once, without returning messages: the broker has already taken them back.
-func (src *Source) Drop(why error) {
-	src.end(why)
+func (src *Source) stop() {
+	if src.stopping {
+		return
+	}
+
+	src.stopping = true
+	close(src.stopped)
+	delete(src.s.blocked, src)
+
+	if src.running == 0 {
+		close(src.idle)
+	}
 }
 
 func (src *Source) endContexts(why error) {
