@@ -32,15 +32,10 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		connect = db.connectForInbox
 	}
 
-	// Note the pool's waits so far, so that Tx.BlocksPool can tell whether anybody waits behind this transaction.
-	waits := db.serviceWaits(pool)
-	if !isFull(pool) {
-		db.gate.endedWaits.Store(waits)
-	}
+	// Tx.BlocksPool needs to know which waits for a connection have begun before this transaction.
+	earlier := db.countEarlierWaits(pool)
 
-	firstInQueue := isFull(pool) && waits == db.gate.endedWaits.Load()
-
-	for tries := pool.Idle; ; tries-- {
+	for retriesLeft := pool.Idle; ; retriesLeft-- {
 		conn, err := connect(ctx)
 		if err != nil {
 			if size, all := db.poolInUse(); all {
@@ -50,21 +45,16 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
-		// If only this call has waited, perhaps for a heartbeat's connection, that wait is over. Add it to the waits
-		// that Tx.BlocksPool ignores.
-		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 {
-			waits++
-			firstInQueue = false
-		}
+		earlier.addOwnWait(db)
 
 		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
 		if err == nil {
-			tx.poolWaits = waits
+			tx.poolWaits = earlier.count
 		}
 
 		// Another connection does not help if a proxy drops prepared statements or has lost its server.
 		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
-		if !blameConn || tries <= 0 || ctx.Err() != nil {
+		if !blameConn || retriesLeft <= 0 || ctx.Err() != nil {
 			return tx, err
 		}
 	}

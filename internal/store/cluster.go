@@ -90,13 +90,7 @@ func (c *cluster) update(names []string, home string, readAt time.Time) *topolog
 	for _, name := range names {
 		shard := old.find(name)
 		if shard == nil {
-			settings := c.root.Settings
-			settings.Unprepared = true // only routed transactions use prepared statements
-
-			shard = New(c.root.Pool.DB, c.engine, c.root.Tables, settings)
-			shard.cluster = c
-			shard.shard = name
-			shard.server = c.root.server
+			shard = c.newShard(name)
 		}
 
 		t.shards = append(t.shards, shard)
@@ -105,4 +99,17 @@ func (c *cluster) update(names []string, home string, readAt time.Time) *topolog
 	c.topology.Store(t)
 
 	return t
+}
+
+// newShard returns a DB that pins its transactions to the named shard. It shares the root's pool.
+func (c *cluster) newShard(name string) *DB {
+	settings := c.root.Settings
+	settings.Unprepared = true // only routed transactions use prepared statements
+
+	shard := New(c.root.Pool.DB, c.engine, c.root.Tables, settings)
+	shard.cluster = c
+	shard.shard = name
+	shard.server = c.root.server
+
+	return shard
 }

@@ -30,7 +30,9 @@ func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
 	h := holdState{keyOutages: k, outages: k.inbox, deadline: time.Now().Add(LongestHold), backoff: RetryPause}
 
 	for {
-		if k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), needsProbe) {
+		// The key's shard matters only while some shard may be down.
+		someShardNeedsProbe := k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), needsProbe)
+		if someShardNeedsProbe {
 			h.outages = k.locate(ctx)
 		}
 
@@ -88,17 +90,9 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 	}
 
 	if classify(e) == probeFirst {
-		h.outages = h.keyOutages.locate(ctx)
-		h.outages.prepareProbe(e)
-
-		recovered, err := h.awaitRecovery(ctx)
+		e.probe, err = h.probeAfterFailure(ctx, e, began)
 		if err != nil {
 			return errors.Join(err, f.Err)
-		}
-
-		e.probe = healthy
-		if recovered.After(began) {
-			e.probe = unavailable
 		}
 	}
 
@@ -109,6 +103,24 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 		return excusedError{f.Err}
 	default: // a handler's error is returned unchanged
 		return f.Err
+	}
+}
+
+// probeAfterFailure waits until the key's shard is available. It returns unavailable if an outage has ended since the
+// work began, and otherwise healthy.
+func (h *holdState) probeAfterFailure(ctx context.Context, e evidence, began time.Time) (health, error) {
+	h.outages = h.keyOutages.locate(ctx)
+	h.outages.prepareProbe(e)
+
+	recovered, err := h.awaitRecovery(ctx)
+
+	switch {
+	case err != nil:
+		return notProbed, err
+	case recovered.After(began):
+		return unavailable, nil
+	default:
+		return healthy, nil
 	}
 }
 

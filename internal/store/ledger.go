@@ -118,6 +118,12 @@ type Record struct {
 	Outputs     []byte // encoded; empty if the event has no outputs or the caller did not ask for them
 }
 
+// The values of the argument outputs of [Ledger.Record].
+const (
+	WithOutputs    = true
+	WithoutOutputs = false
+)
+
 // Records has the records of several events.
 type Records map[identity.Key]Record
 

@@ -75,7 +75,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 	called := time.Now()
 
 	if err := o.probing.Acquire(ctx, 1); err != nil {
-		return time.Time{}, o.explainEnd(ctx)
+		return time.Time{}, o.explainEndedWait(ctx)
 	}
 	defer o.probing.Release(1)
 
@@ -93,11 +93,11 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 		return o.recovered, nil
 	}
 
-	return time.Time{}, o.explainEnd(ctx)
+	return time.Time{}, o.explainEndedWait(ctx)
 }
 
-// explainEnd returns the error of work whose context has ended before a probe succeeded.
-func (o *Outages) explainEnd(ctx context.Context) error {
+// explainEndedWait returns the error of work whose context has ended before a probe succeeded.
+func (o *Outages) explainEndedWait(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	waiting := fmt.Errorf("inbox: waiting for the database: %w", cause)
 

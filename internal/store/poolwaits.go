@@ -34,6 +34,32 @@ func (tx *Tx) BlocksPool(ctx context.Context) bool {
 // connectForInbox has excluded.
 func (db *DB) serviceWaits(pool sql.DBStats) int64 { return pool.WaitCount - db.gate.ownWaits.Load() }
 
+// earlierWaits are the waits for a connection that [Tx.BlocksPool] ignores, because the transaction cannot have caused
+// them.
+type earlierWaits struct {
+	count        int64 // a value of serviceWaits
+	firstInQueue bool  // the pool is full and nobody else is waiting, so the next wait is the transaction's own
+}
+
+// countEarlierWaits is called before a transaction asks the pool for its connection.
+func (db *DB) countEarlierWaits(pool sql.DBStats) earlierWaits {
+	waits := db.serviceWaits(pool)
+	if !isFull(pool) {
+		db.gate.endedWaits.Store(waits)
+	}
+
+	return earlierWaits{count: waits, firstInQueue: isFull(pool) && waits == db.gate.endedWaits.Load()}
+}
+
+// addOwnWait is called when the transaction has got its connection. If only the transaction itself has waited, perhaps
+// for a heartbeat's connection, that wait is over, and addOwnWait counts it as an earlier wait.
+func (w *earlierWaits) addOwnWait(db *DB) {
+	if w.firstInQueue && db.serviceWaits(db.Pool.Stats()) == w.count+1 {
+		w.count++
+		w.firstInQueue = false
+	}
+}
+
 // connectForInbox takes a connection for the inbox's own statements. If they run in the background or have a near
 // deadline, it excludes their wait from serviceWaits, so that [Tx.BlocksPool] ignores it. Any other wait may be part of
 // a deadlock, as when a handler calls Inbox.Stats.

@@ -17,7 +17,9 @@ func (db *DB) prepare(ctx context.Context) {
 		return
 	}
 
-	done := db.preparing.DoChan("", func() (any, error) {
+	const onlyKey = "" // all calls share the same attempt
+
+	done := db.preparing.DoChan(onlyKey, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), prepareTimeout)
 		defer cancel()
 
@@ -30,7 +32,7 @@ func (db *DB) prepare(ctx context.Context) {
 	select {
 	case <-done:
 	case <-waiting.Done():
-		db.preparing.Forget("")
+		db.preparing.Forget(onlyKey)
 	}
 }
 

@@ -17,17 +17,19 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	defer cancel()
 
 	// After a restart or failover, every idle connection may be useless. Each try discards one of them.
-	for tries := o.db.Pool.Stats().Idle; ; tries-- {
+	for retriesLeft := o.db.Pool.Stats().Idle; ; retriesLeft-- {
 		err := o.probeOnce(ctx, kind)
 		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !o.mayBeReconnecting()
 
-		if poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup) { // the server was never asked
+		serverWasNotAsked := poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup)
+		if serverWasNotAsked {
 			return nil
 		}
 
 		broken := errors.As(err, new(*Failure))
-		stale := broken || o.db.Engine.ClassifyError(err) == Outage
-		if !stale || o.db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
+		connMayBeStale := broken || o.db.Engine.ClassifyError(err) == Outage
+		anotherConnMayHelp := connMayBeStale && !o.db.isBackendLost(err)
+		if !anotherConnMayHelp || retriesLeft <= 0 || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -127,7 +129,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 
 	// A quick probe must not wait, so it reads first. After a read, SQLite reports another writer at once.
 	if o.db.Engine.OneWriter() && kind == quickProbe {
-		if _, err := o.db.Ledger.Record(ctx, tx, key, false); err != nil {
+		if _, err := o.db.Ledger.Record(ctx, tx, key, WithoutOutputs); err != nil {
 			return err
 		}
 	}
@@ -145,7 +147,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		return err
 	}
 
-	_, err := o.db.Ledger.Record(ctx, tx, key, false) // sets tx.Replicated
+	_, err := o.db.Ledger.Record(ctx, tx, key, WithoutOutputs) // sets tx.Replicated
 
 	return err
 }

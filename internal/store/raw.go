@@ -15,7 +15,7 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 	}
 	defer tx.raw.Unlock()
 
-	notCalled := onConn(tx.Conn, func(driverConn any) error {
+	connErr := onConn(tx.Conn, func(driverConn any) error {
 		returned := false
 
 		defer func() {
@@ -33,8 +33,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 		// transaction, although that error may come from another database.
 		return nil
 	})
-	if notCalled != nil {
-		return notCalled
+	if connErr != nil {
+		return connErr
 	}
 
 	return err

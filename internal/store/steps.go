@@ -47,21 +47,21 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 
 // Keep saves a step's result, as [DB.KeepStep] does. If the caller is in a transaction, Keep gives up after Timing.Step
 // and returns [ErrStepTimeout].
-func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, unleased bool) error {
+func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, mayLackLease bool) error {
 	if k.conn == nil {
-		return k.db.KeepStep(ctx, event, step, unleased)
+		return k.db.KeepStep(ctx, event, step, mayLackLease)
 	}
 
 	return k.db.limitStep(ctx, func(ctx context.Context) error {
 		err := k.runOnConn(ctx, Limits{Writes: true, ShardKey: event.ShardKey}, func(tx *Tx) error {
-			return tx.keepUnlessFinished(ctx, event, step, unleased)
+			return tx.keepUnlessFinished(ctx, event, step, mayLackLease)
 		})
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 
 		// The attempt on the reserved connection has failed, so try again with a connection from the pool.
-		return k.db.KeepStep(ctx, event, step, unleased)
+		return k.db.KeepStep(ctx, event, step, mayLackLease)
 	})
 }
 
@@ -77,7 +77,9 @@ func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) er
 	conn := k.conn
 	k.conn = nil
 
-	tx, err := k.db.beginOn(ctx, conn, "", readCommitted, &l)
+	const notPinned = "" // l.ShardKey routes the transaction to its shard
+
+	tx, err := k.db.beginOn(ctx, conn, notPinned, readCommitted, &l)
 	if err != nil {
 		return err
 	}
@@ -86,16 +88,16 @@ func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) er
 }
 
 // KeepStep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event
-// may have been erased. A caller that may have outlived its lease sets unleased, so that KeepStep waits for a
+// may have been erased. A caller that may have outlived its lease sets mayLackLease, so that KeepStep waits for a
 // concurrent erasure. KeepStep also waits for locks and for the end of an outage, so a caller that is in a transaction
 // must limit ctx.
-func (db *DB) KeepStep(ctx context.Context, event Event, step Step, unleased bool) error {
+func (db *DB) KeepStep(ctx context.Context, event Event, step Step, mayLackLease bool) error {
 	return db.Outages.For(event.ShardKey).Hold(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 		defer cancel()
 
 		return db.Within(ctx, Limits{ShardKey: event.ShardKey}, func(tx *Tx) error {
-			return tx.keepUnlessFinished(ctx, event, step, unleased)
+			return tx.keepUnlessFinished(ctx, event, step, mayLackLease)
 		})
 	})
 }
@@ -103,12 +105,14 @@ func (db *DB) KeepStep(ctx context.Context, event Event, step Step, unleased boo
 // keepTimeout limits an attempt to keep a result, in case the server does not answer.
 const keepTimeout = 30 * time.Second
 
-func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, unleased bool) error {
-	if finished, err := tx.isFinished(ctx, event, unleased); finished || err != nil {
+func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, mayLackLease bool) error {
+	if finished, err := tx.isFinished(ctx, event, mayLackLease); finished || err != nil {
 		return err
 	}
 
-	return tx.db.Ledger.KeepStep(ctx, tx, event.Key, step.Name, append([]byte{}, step.Result...)) // never NULL
+	result := append([]byte{}, step.Result...) // never nil, which would be stored as NULL
+
+	return tx.db.Ledger.KeepStep(ctx, tx, event.Key, step.Name, result)
 }
 
 // isFinished reports whether an event is processed and has no stored message.
@@ -117,7 +121,7 @@ func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bo
 		return false, err
 	}
 
-	record, err := tx.db.Ledger.Record(ctx, tx, event.Key, false)
+	record, err := tx.db.Ledger.Record(ctx, tx, event.Key, WithoutOutputs)
 
 	return record.Processed, err
 }
@@ -131,7 +135,9 @@ func (db *DB) ReadSteps(ctx context.Context, event Event) ([]Step, error) {
 // needs a second connection. A read in the caller's transaction would make MySQL take the snapshot before the step
 // runs. At SERIALIZABLE, that read would also lock the index gap into which Keep has to insert.
 func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, err error) {
-	keeper, err := db.StepKeeper(ctx, true)
+	const inTx = true
+
+	keeper, err := db.StepKeeper(ctx, inTx)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +164,9 @@ func (db *DB) limitStep(ctx context.Context, work func(ctx context.Context) erro
 		return err
 	}
 
-	if meaning := db.Engine.ClassifyError(err); limited.Err() != nil || meaning == Locked || meaning == Canceled {
+	meaning := db.Engine.ClassifyError(err)
+	serverGaveUp := meaning == Locked || meaning == Canceled
+	if limited.Err() != nil || serverGaveUp {
 		return fmt.Errorf("%w: %w", ErrStepTimeout, err)
 	}
 

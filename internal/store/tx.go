@@ -112,24 +112,10 @@ func (tx *Tx) End(err error) (lost bool) {
 func (tx *Tx) end(err error) (lost bool) {
 	db := tx.db
 
-	tx.committing.Lock()
-	committed := tx.committed
-	ended := committed
-	if !committed {
-		ended = tx.SQL.Rollback() == nil
-	}
-	tx.committing.Unlock()
+	committed, ended := tx.rollBackUnlessCommitted()
 
-	// Let the connection's next user commit; see MayCommit. OnConn waits for a running statement of the handler, so
-	// that this statement cannot commit.
 	if db.Engine.OneWriter() {
-		_ = tx.OnConn(func(any) error {
-			if tx.MayCommit != nil {
-				tx.MayCommit.Store(true)
-			}
-
-			return nil
-		})
+		tx.letNextUserCommit()
 	}
 
 	// Some drivers close the connection when a statement's context ends. That does not count as a broken connection.
@@ -154,9 +140,38 @@ func (tx *Tx) end(err error) (lost bool) {
 		db.discard(tx.Conn)
 	}
 
-	tx.stopInterrupter() // only now, because lib/pq also waits for the server while it closes a connection's statements
+	// Stop the interrupter only now, because lib/pq also waits for the server while it closes a connection's
+	// statements.
+	tx.stopInterrupter()
 
 	tx.admission.end()
 
 	return lost
+}
+
+// rollBackUnlessCommitted waits for a running Commit, and rolls back if the transaction is not committed. ended is
+// false if the rollback has returned an error, so that the transaction may still be open on the server.
+func (tx *Tx) rollBackUnlessCommitted() (committed, ended bool) {
+	tx.committing.Lock()
+	committed = tx.committed
+	ended = committed
+	if !committed {
+		ended = tx.SQL.Rollback() == nil
+	}
+	tx.committing.Unlock()
+
+	return committed, ended
+}
+
+// letNextUserCommit sets [Tx].MayCommit, so that the engine does not refuse the commits of the connection's next user.
+// It sets the flag inside OnConn, which waits for a running statement of the handler, so that this statement cannot
+// commit.
+func (tx *Tx) letNextUserCommit() {
+	_ = tx.OnConn(func(any) error {
+		if tx.MayCommit != nil {
+			tx.MayCommit.Store(true)
+		}
+
+		return nil
+	})
 }

@@ -60,14 +60,19 @@ func (b *bounds) raise(active activeSeqs) {
 		}
 
 		if _, ok := b.seqs[k]; !ok && len(b.seqs) >= maxBounds {
-			for other := range b.seqs {
-				delete(b.seqs, other)
-
-				break
-			}
+			b.evictOne()
 		}
 
 		b.seqs[k] = seq
+	}
+}
+
+// evictOne forgets the bound of an arbitrary ordering key. The caller holds mu.
+func (b *bounds) evictOne() {
+	for k := range b.seqs {
+		delete(b.seqs, k)
+
+		return
 	}
 }
 

@@ -48,98 +48,48 @@ func (o Outcome) IsDead() bool {
 	return o == Dead || o == Rejected || o == Exhausted || o == Undeliverable
 }
 
-// Complete ends leases, and returns the keys of the messages that the owner still had.
+// Complete ends leases, and returns the keys of the messages that the owner still had. In one transaction, it locks the
+// ordering keys, deletes the messages that are [Done], releases the other messages, and makes the next message of each
+// ordering key due.
 func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned store.Keys, err error) {
 	err = q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
-		var (
-			order     []store.OrderingKey
-			done      []store.Token
-			published []identity.Key
-			forgotten []identity.Key
-			others    []Completion
-			unsure    []store.Token // what happens to them depends on whether their events are processed
-		)
-
 		for _, c := range completions {
-			order = append(order, c.OrderingKey)
-
-			if c.Forgets || c.Outcome.IsDead() {
-				unsure = append(unsure, c.Token)
-			}
-
 			if c.OrderingKey != 0 {
 				active[c.OrderingKey] = max(active[c.OrderingKey], c.Seq)
 			}
-
-			if c.Outcome != Done {
-				others = append(others, c)
-
-				continue
-			}
-
-			done = append(done, c.Token)
-
-			if c.Published {
-				published = append(published, c.Key)
-			}
-
-			if c.Forgets {
-				forgotten = append(forgotten, c.Key)
-			}
 		}
 
-		order, err := q.lockOrderingKeys(ctx, tx, order)
+		groups := groupCompletions(completions)
+
+		order, err := q.lockOrderingKeys(ctx, tx, groups.order)
 		if err != nil {
 			return err
 		}
 
 		// If the answer to a handler's commit was lost, that commit may still be running. Lock waits for it.
-		if len(unsure) > 0 {
-			if _, err := q.statements.Lock(ctx, tx, unsure); err != nil {
+		if len(groups.dependOnCommit) > 0 {
+			if _, err := q.statements.Lock(ctx, tx, groups.dependOnCommit); err != nil {
 				return err
 			}
 		}
 
 		owned = make(store.Keys, len(completions))
 
-		var committed store.Sightings // finds events that were committed although the commit's answer was lost
-
-		if len(forgotten) > 0 {
-			committed, err = q.db.Ledger.Processed(ctx, tx, forgotten)
-			if err != nil {
+		if len(groups.done) > 0 {
+			if err := q.finish(ctx, tx, groups, owned); err != nil {
 				return err
 			}
 		}
 
-		if len(done) > 0 {
-			finished, err := q.statements.Finish(ctx, tx, done, published)
-			if err != nil {
-				return err
-			}
-
-			maps.Copy(owned, finished)
-		}
-
-		for _, key := range forgotten {
-			const withSteps = false // the next delivery needs the saved results of inbox.Once
-
-			isProcessed := committed[key].Matches
-			if owned[key] && !isProcessed {
-				if _, err := q.statements.Forget(ctx, tx, key, withSteps); err != nil {
-					return err
-				}
-			}
-		}
-
-		if len(others) > 0 {
-			released, err := q.release(ctx, tx, others)
+		if len(groups.staying) > 0 {
+			released, err := q.release(ctx, tx, groups.staying)
 			if err != nil {
 				return err
 			}
 
 			maps.Copy(owned, released)
 
-			if err := q.yieldToRequeued(ctx, tx, others, released); err != nil {
+			if err := q.yieldToRequeued(ctx, tx, groups.staying, released); err != nil {
 				return err
 			}
 		}
@@ -148,6 +98,80 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 	})
 
 	return owned, err
+}
+
+// completionGroups has the completions of one transaction, grouped by the statements that they need.
+type completionGroups struct {
+	order          []store.OrderingKey // the ordering key of each completion
+	dependOnCommit []store.Token       // the messages whose fate depends on whether their events are processed
+
+	done      []store.Token  // the messages that leave the table
+	published []identity.Key // the part of done whose outputs are deleted
+	forgotten []identity.Key // the part of done whose records are deleted, see Completion.Forgets
+
+	staying []Completion // the messages that stay in the table, for a retry or as dead letters
+}
+
+func groupCompletions(completions []Completion) (g completionGroups) {
+	for _, c := range completions {
+		g.order = append(g.order, c.OrderingKey)
+
+		if c.Forgets || c.Outcome.IsDead() {
+			g.dependOnCommit = append(g.dependOnCommit, c.Token)
+		}
+
+		if c.Outcome != Done {
+			g.staying = append(g.staying, c)
+
+			continue
+		}
+
+		g.done = append(g.done, c.Token)
+
+		if c.Published {
+			g.published = append(g.published, c.Key)
+		}
+
+		if c.Forgets {
+			g.forgotten = append(g.forgotten, c.Key)
+		}
+	}
+
+	return g
+}
+
+// finish deletes the messages that are done, and adds the keys whose tokens were still valid to owned.
+func (q *Queue) finish(ctx context.Context, tx *store.Tx, groups completionGroups, owned store.Keys) (err error) {
+	// An event must not be forgotten if its handler has committed, although the commit's answer was lost. Look for such
+	// events now, because Finish records all events as processed.
+	var committed store.Sightings
+
+	if len(groups.forgotten) > 0 {
+		committed, err = q.db.Ledger.Processed(ctx, tx, groups.forgotten)
+		if err != nil {
+			return err
+		}
+	}
+
+	finished, err := q.statements.Finish(ctx, tx, groups.done, groups.published)
+	if err != nil {
+		return err
+	}
+
+	maps.Copy(owned, finished)
+
+	for _, key := range groups.forgotten {
+		const withSteps = false // the next delivery needs the saved results of inbox.Once
+
+		isProcessed := committed[key].Matches
+		if owned[key] && !isProcessed {
+			if _, err := q.statements.Forget(ctx, tx, key, withSteps); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }
 
 // release ends the leases of messages that stay in the table, and returns the keys whose tokens were still valid.

@@ -39,7 +39,8 @@ func (c AttemptCounter) Add(ctx context.Context) (attempts int, err error) {
 	err = c.write(ctx, func(ctx context.Context, tx *store.Tx) error {
 		attempts = 0
 
-		if record, err := c.db.Ledger.Record(ctx, tx, c.event.Key, false); err != nil || record.Known {
+		record, err := c.db.Ledger.Record(ctx, tx, c.event.Key, store.WithoutOutputs)
+		if err != nil || record.Known {
 			return err
 		}
 

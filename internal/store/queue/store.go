@@ -18,6 +18,13 @@ import (
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
 // the same consumer. The leases last at least lease.Duration from start on. After an error, call Store again with the
 // same lease: it then finds the messages that the earlier call has leased.
+//
+// Store runs one transaction, which has these steps:
+//
+//  1. recordEvents locks the ordering keys and writes the events to the ledger, which shows which events are new.
+//  2. Store finds the messages that an earlier call has leased, and the ordering keys that are held.
+//  3. buildRows decides what becomes of each arrival (see findings.place), and encodes the messages.
+//  4. Store inserts the messages, and makeStoredDue makes the first message of each ordering key due.
 func (q *Queue) Store(
 	ctx context.Context, topic string, lease *Lease, arrivals []Arrival,
 ) (stored []Result, start time.Time, err error) {
@@ -26,123 +33,48 @@ func (q *Queue) Store(
 		tokens[i] = store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
 	}
 
-	again := lease.tried
+	followsEarlierCall := lease.tried
 	lease.tried = true
 
 	write := func(tx *store.Tx, active activeSeqs) error {
 		start = time.Now()
 		stored = make([]Result, len(arrivals))
 
-		var order []store.OrderingKey
-		for _, a := range arrivals {
-			order = append(order, a.OrderingKey)
-		}
-
-		if _, err := q.lockOrderingKeys(ctx, tx, order); err != nil {
-			return err
-		}
-
-		resolved, events, err := q.claimFormerIdentities(ctx, tx, arrivals)
+		found, err := q.recordEvents(ctx, tx, arrivals)
 		if err != nil {
 			return err
 		}
 
-		fresh, known, err := q.storeNewEvents(ctx, tx, events)
-		if err != nil {
-			return err
-		}
-
-		var leased store.Keys // the messages that an earlier call has leased despite its error
-		if again {
-			leased, err = q.Renew(ctx, tx, tokens, lease.Duration)
+		if followsEarlierCall {
+			found.leasedBefore, err = q.Renew(ctx, tx, tokens, lease.Duration)
 			if err != nil {
 				return err
 			}
 		}
 
-		held, err := q.findHeldOfLeased(ctx, tx, resolved)
+		found.held, err = q.findHeldOfLeased(ctx, tx, found.resolved)
 		if err != nil {
 			return err
 		}
 
-		var (
-			messages []Message
-			data     []byte
-			waiting  = make(map[store.OrderingKey]bool)
-		)
-
-		for i, a := range resolved {
-			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
-			content := wire.Stored{
-				Event:      a.Event.Event,
-				Topic:      topic,
-				Message:    a.Message,
-				BrokerData: brokerdata.Encode(a.Message.Context()),
-			}
-
-			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
-
-			isNew := fresh[a.Key]
-			isUnfinished := known[a.Key].Matches
-			leasable := a.Lease && (isNew || (a.Unclaimed && isUnfinished))
-
-			switch {
-			case leased[a.Key]:
-				stored[i] = StoredLeased
-
-				continue
-			case leasable && !held[a.OrderingKey]:
-				stored[i] = StoredLeased
-				m.Leased = true
-			case (leasable || isNew) && a.Refused != nil && a.DiesInTurn:
-				stored[i] = StoredDue
-				content.History = []wire.Record{FailureRecord(wire.Refused, a.Refused)}
-			case isNew && a.Refused != nil:
-				stored[i] = StoredDead
-				m.Refused = identity.LastError(a.Refused)
-				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
-
-				if err := q.savePoisonCopy(ctx, tx, a.Key, a.PoisonCopy); err != nil {
-					return err
-				}
-			case leasable:
-				stored[i] = StoredBehind
-			case isUnfinished && held[a.OrderingKey]:
-				// The event has had its turn, so its outputs need not wait for later messages.
-				stored[i] = StoredDue
-				m.OrderingKey = 0
-			case isNew, isUnfinished:
-				stored[i] = StoredDue
-			default: // a duplicate, whose result stays StoredBefore
-				continue
-			}
-
-			if m.OrderingKey != 0 && stored[i] != StoredDead {
-				waiting[m.OrderingKey] = true
-			}
-
-			data = wire.AppendStored(data, content)
-			m.Size = len(data) - m.Start
-			messages = append(messages, m)
+		rows, err := q.buildRows(ctx, tx, topic, found, arrivals, stored)
+		if err != nil || len(rows.messages) == 0 {
+			return err
 		}
 
-		if len(messages) == 0 {
-			return nil
-		}
+		queue := NameOf(arrivals[0].Consumer, topic)
 
-		last, err := q.statements.StoreMessages(ctx, tx, NameOf(arrivals[0].Consumer, topic), *lease, data, messages)
+		lastSeq, err := q.statements.StoreMessages(ctx, tx, queue, *lease, rows.data, rows.messages)
 		if err != nil {
 			return err
 		}
 
-		return q.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
+		return q.makeStoredDue(ctx, tx, rows.order, lastSeq, active)
 	}
 
 	err = q.writeOrdered(ctx, write)
 	if errors.Is(err, errNumbering) {
-		q.bounds.reset()
-
-		err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) })
+		err = q.repairNumbering(ctx)
 		if err == nil {
 			err = q.writeOrdered(ctx, write)
 		}
@@ -189,6 +121,37 @@ type Message struct {
 	Delay       time.Duration
 	Refused     string
 	Start, Size int
+}
+
+// findings are the facts about the arrivals that Store's transaction has read from the database.
+type findings struct {
+	resolved     []Arrival       // the arrivals in their order; some may have adopted their former identities
+	fresh        store.Keys      // the events that this transaction has recorded
+	known        store.Sightings // the other events; Matches is set if the message has to be stored again
+	leasedBefore store.Keys      // the messages that an earlier call of Store has leased despite its error
+	held         store.HeldKeys  // the held ordering keys of the arrivals that ask for a lease
+}
+
+// recordEvents locks the ordering keys of the arrivals, and records their events in the ledger. It sets the fields
+// resolved, fresh and known of its result.
+func (q *Queue) recordEvents(ctx context.Context, tx *store.Tx, arrivals []Arrival) (findings, error) {
+	var order []store.OrderingKey
+	for _, a := range arrivals {
+		order = append(order, a.OrderingKey)
+	}
+
+	if _, err := q.lockOrderingKeys(ctx, tx, order); err != nil {
+		return findings{}, err
+	}
+
+	resolved, events, err := q.claimFormerIdentities(ctx, tx, arrivals)
+	if err != nil {
+		return findings{}, err
+	}
+
+	fresh, known, err := q.storeNewEvents(ctx, tx, events)
+
+	return findings{resolved: resolved, fresh: fresh, known: known}, err
 }
 
 // storeNewEvents records the new events, and returns their keys. It also looks the other events up, and sets Matches
@@ -238,6 +201,105 @@ func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []A
 	return tx.FindHeld(ctx, order)
 }
 
+// newRows are the messages that Store has to insert.
+type newRows struct {
+	messages []Message
+	data     []byte              // the encoded messages, concatenated
+	order    []store.OrderingKey // the ordering keys of the messages that are not dead letters
+}
+
+// buildRows returns the rows for the arrivals that have to be stored, and saves the poison copies of the dead letters
+// among them. For each arrival, it also sets results[i] and arrivals[i].Recorded.
+func (q *Queue) buildRows(
+	ctx context.Context, tx *store.Tx, topic string, found findings, arrivals []Arrival, results []Result,
+) (newRows, error) {
+	var rows newRows
+
+	order := make(map[store.OrderingKey]bool)
+
+	for i, a := range found.resolved {
+		content := wire.Stored{
+			Event:      a.Event.Event,
+			Topic:      topic,
+			Message:    a.Message,
+			BrokerData: brokerdata.Encode(a.Message.Context()),
+		}
+
+		arrivals[i].Recorded = recordedFingerprint(a.Event, found.fresh, found.known)
+
+		p := found.place(a)
+		results[i] = p.result
+
+		if p.writesNothing {
+			continue
+		}
+
+		m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Leased: p.result == StoredLeased, Delay: a.Delay}
+		if p.dropsOrderingKey {
+			m.OrderingKey = 0
+		}
+
+		if p.refusalKind != "" {
+			content.History = []wire.Record{FailureRecord(p.refusalKind, a.Refused)}
+		}
+
+		if p.result == StoredDead {
+			m.Refused = identity.LastError(a.Refused)
+
+			if err := q.savePoisonCopy(ctx, tx, a.Key, a.PoisonCopy); err != nil {
+				return newRows{}, err
+			}
+		} else if m.OrderingKey != 0 {
+			order[m.OrderingKey] = true
+		}
+
+		m.Start = len(rows.data)
+		rows.data = wire.AppendStored(rows.data, content)
+		m.Size = len(rows.data) - m.Start
+		rows.messages = append(rows.messages, m)
+	}
+
+	rows.order = slices.Collect(maps.Keys(order))
+
+	return rows, nil
+}
+
+// placement says what Store does with one arrival.
+type placement struct {
+	result           Result
+	writesNothing    bool      // the message is already stored, or is not needed
+	dropsOrderingKey bool      // the message is stored without its ordering key
+	refusalKind      wire.Kind // the kind under which the message's history records Arrival.Refused; "" for no record
+}
+
+// place decides what becomes of an arrival. The first case that applies wins.
+func (f findings) place(a Arrival) placement {
+	isNew := f.fresh[a.Key]
+	isUnfinished := f.known[a.Key].Matches
+	leasable := a.Lease && (isNew || (a.Unclaimed && isUnfinished))
+
+	switch {
+	case f.leasedBefore[a.Key]:
+		return placement{result: StoredLeased, writesNothing: true}
+	case leasable && !f.held[a.OrderingKey]:
+		return placement{result: StoredLeased}
+	case (leasable || isNew) && a.Refused != nil && a.DiesInTurn:
+		// The worker that fetches the message finds the refusal in its history, and makes it a dead letter.
+		return placement{result: StoredDue, refusalKind: wire.Refused}
+	case isNew && a.Refused != nil:
+		return placement{result: StoredDead, refusalKind: wire.Dead}
+	case leasable: // its ordering key is held
+		return placement{result: StoredBehind}
+	case isUnfinished && f.held[a.OrderingKey]:
+		// The event has had its turn, so its outputs need not wait for later messages.
+		return placement{result: StoredDue, dropsOrderingKey: true}
+	case isNew, isUnfinished:
+		return placement{result: StoredDue}
+	default: // a duplicate
+		return placement{result: StoredBefore, writesNothing: true}
+	}
+}
+
 // recordedFingerprint returns the fingerprint that an event has on record after it was stored.
 func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings) store.Fingerprint {
 	sighting, isKnown := known[e.Key]
@@ -252,16 +314,17 @@ func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings)
 	}
 }
 
-// makeStoredDue calls makeNextDue for the ordering keys of messages that were just stored, and also detects
-// errNumbering. last is the seq of the last of these messages, or 0 if the engine needs no such check.
+// makeStoredDue calls makeNextDue for the ordering keys of messages that were just stored. It returns errNumbering if
+// an older message of these keys has a higher seq than lastSeq, which is the seq of the last new message. lastSeq is 0
+// if the engine needs no such check.
 func (q *Queue) makeStoredDue(
-	ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs,
+	ctx context.Context, tx *store.Tx, order []store.OrderingKey, lastSeq int64, active activeSeqs,
 ) error {
-	if len(order) == 0 || last == 0 {
+	if len(order) == 0 || lastSeq == 0 {
 		return q.makeNextDue(ctx, tx, order, active)
 	}
 
-	if slices.Max(q.bounds.of(order)) > last {
+	if slices.Max(q.bounds.of(order)) > lastSeq {
 		return errNumbering
 	}
 
@@ -270,7 +333,7 @@ func (q *Queue) makeStoredDue(
 	}
 
 	for _, seq := range active {
-		if seq > last {
+		if seq > lastSeq {
 			return errNumbering
 		}
 	}
@@ -281,3 +344,10 @@ func (q *Queue) makeStoredDue(
 // errNumbering means that new messages have lower seqs than older messages. An upgrade by logical replication does not
 // copy the state of sequences, and TRUNCATE may reset it.
 var errNumbering = errors.New("the sequence of stored messages was reset")
+
+// repairNumbering removes the cause of errNumbering, and forgets the bounds that come from the old numbering.
+func (q *Queue) repairNumbering(ctx context.Context) error {
+	q.bounds.reset()
+
+	return q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) })
+}
