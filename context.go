@@ -20,6 +20,57 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin
+// without a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a
+// context derived from it, to ExecContext, QueryContext and BeginTx. If the handler's goroutine writes without that
+// context, the inbox logs one error with the file and line. It also logs such a read after the handler's first write.
+// Such a statement fails the attempt if it waits for the handler's own locks. The module inboxtest finds such writes in
+// tests.
+//
+//	repo := NewRepository(ib.DB())
+//
+// With the context of a running handler of this inbox, or inside its [InTx], statements run in the event's transaction,
+// one at a time. Results stream; if another statement arrives first, their remaining rows are buffered. BeginTx sets a
+// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see
+// [WithConsumerTxOptions]. A statement that its context interrupts fails the attempt, and so does a savepoint that is
+// left open. Writes become visible only when the handler has returned, so a lock that the handler releases, such as a
+// sync.Mutex, does not cover them.
+//
+// Once the handler's transaction has ended, statements with its context return an error. With any other context,
+// including that of another inbox's handler and that of [WithoutTx], DB behaves like the pool passed to [New]. A
+// handler of stored messages without [Inbox.Middleware] has no transaction before InTx: its statements use the pool,
+// and a write logs one warning.
+//
+// A [sql.Conn] is one session: once a statement has joined a handler's transaction, its later statements join it too,
+// whatever their context. In a handler, replace [sql.Conn.Raw] with [Raw], because writes on the pool repeat with each
+// attempt.
+//
+// Use the pool itself for Stats and connection limits. SetMaxOpenConns on the returned database logs an error, and
+// applies the limit to the pool, unless the pool already has one. Close closes only the returned database and ends its
+// goroutine; the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent
+// use.
+func (ib *Inbox) DB() *sql.DB { return ib.joined() }
+
+func (ib *Inbox) openJoined() *sql.DB {
+	r := &route.Statements{Pool: ib.db.Pool.DB, Tables: ib.db.Tables, Advice: ib.advice}
+
+	return join.Open(r.Pool, r.Route, r.WarnOfLimit)
+}
+
+// WithoutTx returns a context without the handler's transaction: [Inbox.DB] sends its statements to the pool, and
+// [TxFromContext] returns false. Use it to read what others have committed. The context still ends with ctx, so start
+// work that outlives the handler in [AfterCommit] instead. The contexts of AfterCommit functions and of hooks have no
+// transaction either.
+//
+// While the handler runs, such a statement needs a second connection and does not see the handler's writes. A write
+// commits at once, and again in each attempt. It fails within seconds if it needs a lock that the handler holds, even
+// through a foreign key; on SQLite, every write does. Behind Vitess or a proxy that pools transactions, it waits until
+// its own timeout instead. So record failed attempts in a middleware before [Inbox.Middleware], after the handler has
+// returned. Use the pool and a new context there.
+func WithoutTx(ctx context.Context) context.Context {
+	return attempt.Detach(ctx)
+}
+
 // TxFromContext returns the transaction in which an event is being handled, given the context of its message. Writes in
 // this transaction commit atomically with the event's record. TxFromContext returns false outside a handler and after
 // the handler has returned.
@@ -51,6 +102,16 @@ func SqlxTxFromContext(ctx context.Context) (*sqlx.Tx, bool) {
 	}
 
 	return nil, false
+}
+
+// openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
+func openTx(ctx context.Context) *process.Member {
+	member := process.MemberAt(attempt.From(ctx))
+	if member == nil || !member.Open() {
+		return nil
+	}
+
+	return member
 }
 
 // Raw calls fn with the driver's connection on which the transaction of [TxFromContext] runs, for features that
@@ -169,16 +230,6 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 		return completeInTx(ctx, collect)
 	}
-}
-
-// openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
-func openTx(ctx context.Context) *process.Member {
-	member := process.MemberAt(attempt.From(ctx))
-	if member == nil || !member.Open() {
-		return nil
-	}
-
-	return member
 }
 
 // Once calls fn and saves its result, so that later attempts at the same event get the result without calling fn again.
@@ -307,18 +358,6 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	return result, nil
 }
 
-// logUnsaved logs a failure to save a step's result. The error is not returned, because the handler can still use the
-// result.
-func logUnsaved(db *store.DB, event store.Event, step string, err error) {
-	if err != nil {
-		advice.UnsavedStep.Log(db.Settings.Logger, err, stepFields(event, step))
-	}
-}
-
-func stepFields(event store.Event, step string) watermill.LogFields {
-	return fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step})
-}
-
 // readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a
 // duplicate.
 func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
@@ -349,53 +388,14 @@ func withRunningWatchdog(
 	}
 }
 
-// DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin
-// without a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a
-// context derived from it, to ExecContext, QueryContext and BeginTx. If the handler's goroutine writes without that
-// context, the inbox logs one error with the file and line. It also logs such a read after the handler's first write.
-// Such a statement fails the attempt if it waits for the handler's own locks. The module inboxtest finds such writes in
-// tests.
-//
-//	repo := NewRepository(ib.DB())
-//
-// With the context of a running handler of this inbox, or inside its [InTx], statements run in the event's transaction,
-// one at a time. Results stream; if another statement arrives first, their remaining rows are buffered. BeginTx sets a
-// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see
-// [WithConsumerTxOptions]. A statement that its context interrupts fails the attempt, and so does a savepoint that is
-// left open. Writes become visible only when the handler has returned, so a lock that the handler releases, such as a
-// sync.Mutex, does not cover them.
-//
-// Once the handler's transaction has ended, statements with its context return an error. With any other context,
-// including that of another inbox's handler and that of [WithoutTx], DB behaves like the pool passed to [New]. A
-// handler of stored messages without [Inbox.Middleware] has no transaction before InTx: its statements use the pool,
-// and a write logs one warning.
-//
-// A [sql.Conn] is one session: once a statement has joined a handler's transaction, its later statements join it too,
-// whatever their context. In a handler, replace [sql.Conn.Raw] with [Raw], because writes on the pool repeat with each
-// attempt.
-//
-// Use the pool itself for Stats and connection limits. SetMaxOpenConns on the returned database logs an error, and
-// applies the limit to the pool, unless the pool already has one. Close closes only the returned database and ends its
-// goroutine; the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent
-// use.
-func (ib *Inbox) DB() *sql.DB { return ib.joined() }
-
-func (ib *Inbox) openJoined() *sql.DB {
-	r := &route.Statements{Pool: ib.db.Pool.DB, Tables: ib.db.Tables, Advice: ib.advice}
-
-	return join.Open(r.Pool, r.Route, r.WarnOfLimit)
+// logUnsaved logs a failure to save a step's result. The error is not returned, because the handler can still use the
+// result.
+func logUnsaved(db *store.DB, event store.Event, step string, err error) {
+	if err != nil {
+		advice.UnsavedStep.Log(db.Settings.Logger, err, stepFields(event, step))
+	}
 }
 
-// WithoutTx returns a context without the handler's transaction: [Inbox.DB] sends its statements to the pool, and
-// [TxFromContext] returns false. Use it to read what others have committed. The context still ends with ctx, so start
-// work that outlives the handler in [AfterCommit] instead. The contexts of AfterCommit functions and of hooks have no
-// transaction either.
-//
-// While the handler runs, such a statement needs a second connection and does not see the handler's writes. A write
-// commits at once, and again in each attempt. It fails within seconds if it needs a lock that the handler holds, even
-// through a foreign key; on SQLite, every write does. Behind Vitess or a proxy that pools transactions, it waits until
-// its own timeout instead. So record failed attempts in a middleware before [Inbox.Middleware], after the handler has
-// returned. Use the pool and a new context there.
-func WithoutTx(ctx context.Context) context.Context {
-	return attempt.Detach(ctx)
+func stepFields(event store.Event, step string) watermill.LogFields {
+	return fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step})
 }

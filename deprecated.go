@@ -204,6 +204,30 @@ func (ib *Inbox) Repartition(ctx context.Context) error {
 		ib.tables.Ledger)
 }
 
+// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than
+// tolerance: it is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event
+// keeps failing, or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other
+// causes after a minute. The sentences are for people, and may change.
+//
+// Deprecated: Use [Inbox.Health], which judges consumers instead of processes, and also notices a lost broker or an
+// ended router.
+func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
+	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
+		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
+			p.name(), p.Silence.Round(time.Second))}
+	}
+
+	for _, c := range p.Consumers {
+		for _, s := range p.stalls(c, time.Minute) {
+			if p.State == ProcessAlive && s.isAlarm(tolerance) {
+				sentences = append(sentences, fmt.Sprintf("%q %s", c.Consumer, s.cause))
+			}
+		}
+	}
+
+	return sentences
+}
+
 // deprecatedConfig holds the deprecated options. A zero field means that the option was not given.
 type deprecatedConfig struct {
 	lockTimeout  time.Duration

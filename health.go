@@ -226,50 +226,6 @@ func describeDoubts(a heartbeat.Availability, now time.Time) string {
 	}
 }
 
-// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if
-// they wait for too long.
-type ConsumerMark string
-
-// The marks.
-const (
-	// MarkNone removes a mark.
-	MarkNone ConsumerMark = ""
-	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the
-	// consumer. Otherwise the consumer is no longer listed after a week.
-	MarkRetired ConsumerMark = heartbeat.Retired
-	// MarkScalesToZero is for a consumer whose processes run only when there is work.
-	MarkScalesToZero ConsumerMark = "scales-to-zero"
-)
-
-// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the
-// handling of events.
-func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark ConsumerMark, by Attribution) error {
-	if !slices.Contains([]ConsumerMark{MarkNone, MarkRetired, MarkScalesToZero}, mark) {
-		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
-	}
-
-	if err := checkConsumerName(consumer); err != nil {
-		return err
-	}
-
-	decision, err := decisionOf("Attribution", by.By, by.Reason)
-	if err != nil {
-		return err
-	}
-
-	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{
-		Consumer: consumer,
-		Kind:     string(mark),
-		By:       decision.By,
-		Reason:   decision.Reason,
-	})
-	if err != nil {
-		return fmt.Errorf("inbox: marking consumer %q: %w", consumer, err)
-	}
-
-	return nil
-}
-
 // normalWait is how long a stored event or a message may be unfinished, as in the alerts of the metrics package.
 const normalWait = 10 * time.Minute
 
@@ -348,17 +304,6 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	return stalls
 }
 
-// storedOf returns the counts of a consumer's stored messages.
-func (h Health) storedOf(consumer string) ConsumerStats {
-	for _, c := range h.Stats.Consumers {
-		if c.Consumer == consumer {
-			return c
-		}
-	}
-
-	return ConsumerStats{}
-}
-
 // stalls returns a consumer's longest attempt and its current failures, however short they are.
 func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall {
 	cause := fmt.Sprintf("has been handling event %q for %s in %s",
@@ -387,26 +332,57 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 	return stalls
 }
 
-// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than
-// tolerance: it is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event
-// keeps failing, or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other
-// causes after a minute. The sentences are for people, and may change.
-//
-// Deprecated: Use [Inbox.Health], which judges consumers instead of processes, and also notices a lost broker or an
-// ended router.
-func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
-	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
-		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
-			p.name(), p.Silence.Round(time.Second))}
-	}
-
-	for _, c := range p.Consumers {
-		for _, s := range p.stalls(c, time.Minute) {
-			if p.State == ProcessAlive && s.isAlarm(tolerance) {
-				sentences = append(sentences, fmt.Sprintf("%q %s", c.Consumer, s.cause))
-			}
+// storedOf returns the counts of a consumer's stored messages.
+func (h Health) storedOf(consumer string) ConsumerStats {
+	for _, c := range h.Stats.Consumers {
+		if c.Consumer == consumer {
+			return c
 		}
 	}
 
-	return sentences
+	return ConsumerStats{}
+}
+
+// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if
+// they wait for too long.
+type ConsumerMark string
+
+// The marks.
+const (
+	// MarkNone removes a mark.
+	MarkNone ConsumerMark = ""
+	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the
+	// consumer. Otherwise the consumer is no longer listed after a week.
+	MarkRetired ConsumerMark = heartbeat.Retired
+	// MarkScalesToZero is for a consumer whose processes run only when there is work.
+	MarkScalesToZero ConsumerMark = "scales-to-zero"
+)
+
+// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the
+// handling of events.
+func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark ConsumerMark, by Attribution) error {
+	if !slices.Contains([]ConsumerMark{MarkNone, MarkRetired, MarkScalesToZero}, mark) {
+		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
+	}
+
+	if err := checkConsumerName(consumer); err != nil {
+		return err
+	}
+
+	decision, err := decisionOf("Attribution", by.By, by.Reason)
+	if err != nil {
+		return err
+	}
+
+	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{
+		Consumer: consumer,
+		Kind:     string(mark),
+		By:       decision.By,
+		Reason:   decision.Reason,
+	})
+	if err != nil {
+		return fmt.Errorf("inbox: marking consumer %q: %w", consumer, err)
+	}
+
+	return nil
 }

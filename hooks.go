@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -215,5 +213,3 @@ func (ib *Inbox) reportSteps(steps ...process.Step) {
 		ib.reporter.CallHook(func() { ib.hooks.Timed(step) })
 	}
 }
-
-func fieldsOf(ev Event) watermill.LogFields { return identity.Event(ev).LogFields() }

@@ -260,17 +260,4 @@ func (p Process) IgnoresPause(consumer string) bool {
 	})
 }
 
-// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would
-// obey it.
-func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
-	snapshot, _ := heartbeat.Read(ctx, ib.db) // if the heartbeats cannot be read, the pause is allowed
-	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0)
-	if !c.IgnoresPause || c.CanPause {
-		return nil
-	}
-
-	return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
-		"or use Inbox.AddHandler (see docs/dead-letters.md)", ErrNotPausable, consumer)
-}
-
 func (p Process) name() string { return heartbeat.Name(p.PID, p.Host) }

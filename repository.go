@@ -16,6 +16,120 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
+// Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
+// ordered by ReceivedAt, and followed by events with unpublished outputs. Other listings are ordered by the time in the
+// event's key.
+//
+// Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
+// consistent snapshot. An error ends the iteration.
+//
+// Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an
+// index; anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
+func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		found := 0
+		each := func(e operator.Entry) bool {
+			found++
+
+			entry, err := ib.detailedEntry(ctx, e, f)
+
+			wantsMore := yield(entry, err)
+			reachedLimit := f.Limit > 0 && found == f.Limit
+
+			return wantsMore && err == nil && !reachedLimit
+		}
+
+		err := f.check()
+		if err == nil {
+			err = operator.For(ib.db).List(ctx, f.internal(), each)
+		}
+
+		if err != nil {
+			yield(Entry{}, fmt.Errorf("inbox: listing events: %w", err))
+		}
+	}
+}
+
+// Filter selects recorded events. Zero fields match everything.
+type Filter struct {
+	State    State
+	Consumer string
+	// EventID also finds a UUID in lower or upper case, unless the same consumer and source have it in the given case.
+	EventID string
+	Keys    []Key // see [KeyOf]
+	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
+	// With Unpublished, it is the minimum time for which the outputs have waited.
+	OlderThan time.Duration
+	// Limit is the maximum number of events. Zero means no limit.
+	Limit int
+	// Newest lists the newest dead letters first. It requires StateDead.
+	Newest bool
+	// Brief omits messages and topics, which make up most of the data. The strings of an Event are then the printable
+	// forms in the table.
+	Brief bool
+	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead,
+	// and excludes Newest.
+	Blocking bool
+	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and
+	// the event's outputs, steps, edits and original. It is for lists, requires Keys, and takes precedence over Brief.
+	WithoutPayloads bool
+	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It
+	// excludes Newest.
+	Unpublished bool
+}
+
+func (f Filter) check() error {
+	switch {
+	case f.Limit < 0:
+		return fmt.Errorf("Filter.Limit %d must not be negative", f.Limit)
+	case f.OlderThan < 0:
+		return fmt.Errorf("Filter.OlderThan %s must not be negative", f.OlderThan)
+	case f.Blocking && (f.State != StateDead || f.Newest):
+		return fmt.Errorf("Filter.Blocking needs Filter.State %q, without Filter.Newest", StateDead)
+	case f.Unpublished && f.Newest:
+		return errors.New("Filter.Unpublished excludes Filter.Newest")
+	case f.WithoutPayloads && f.Keys == nil:
+		return errors.New("Filter.WithoutPayloads needs Filter.Keys")
+	case f.Newest && f.State != StateDead:
+		return fmt.Errorf("Filter.Newest needs Filter.State %q", StateDead)
+	}
+
+	switch f.State {
+	case "", StateReceived, StateLeased, StateWaiting, StateDead, StateProcessed, StateUnprocessed, StateGivenUp:
+		return nil
+	default:
+		return fmt.Errorf("Filter.State %q is unknown", f.State)
+	}
+}
+
+func (f Filter) internal() operator.Filter {
+	converted := operator.Filter{
+		State:           string(f.State),
+		Consumer:        f.Consumer,
+		EventID:         f.EventID,
+		OlderThan:       f.OlderThan,
+		Newest:          f.Newest,
+		Brief:           f.Brief,
+		Blocking:        f.Blocking,
+		WithoutPayloads: f.WithoutPayloads,
+		Unpublished:     f.Unpublished,
+	}
+	if f.Keys != nil {
+		converted.Keys = identityKeys(f.Keys)
+	}
+
+	return converted
+}
+
+func identityKeys(keys []Key) []identity.Key {
+	converted := make([]identity.Key, len(keys))
+	for i, key := range keys {
+		converted[i] = identity.Key(key)
+	}
+
+	return converted
+}
+
 // State is the processing state of an event.
 type State string
 
@@ -130,118 +244,41 @@ const (
 	HistoryEdited   = HistoryKind(wire.Edited)   // by [Inbox.RequeueEdited]
 )
 
-// Filter selects recorded events. Zero fields match everything.
-type Filter struct {
-	State    State
-	Consumer string
-	// EventID also finds a UUID in lower or upper case, unless the same consumer and source have it in the given case.
-	EventID string
-	Keys    []Key // see [KeyOf]
-	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
-	// With Unpublished, it is the minimum time for which the outputs have waited.
-	OlderThan time.Duration
-	// Limit is the maximum number of events. Zero means no limit.
-	Limit int
-	// Newest lists the newest dead letters first. It requires StateDead.
-	Newest bool
-	// Brief omits messages and topics, which make up most of the data. The strings of an Event are then the printable
-	// forms in the table.
-	Brief bool
-	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead,
-	// and excludes Newest.
-	Blocking bool
-	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and
-	// the event's outputs, steps, edits and original. It is for lists, requires Keys, and takes precedence over Brief.
-	WithoutPayloads bool
-	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It
-	// excludes Newest.
-	Unpublished bool
-}
-
-func (f Filter) check() error {
-	switch {
-	case f.Limit < 0:
-		return fmt.Errorf("Filter.Limit %d must not be negative", f.Limit)
-	case f.OlderThan < 0:
-		return fmt.Errorf("Filter.OlderThan %s must not be negative", f.OlderThan)
-	case f.Blocking && (f.State != StateDead || f.Newest):
-		return fmt.Errorf("Filter.Blocking needs Filter.State %q, without Filter.Newest", StateDead)
-	case f.Unpublished && f.Newest:
-		return errors.New("Filter.Unpublished excludes Filter.Newest")
-	case f.WithoutPayloads && f.Keys == nil:
-		return errors.New("Filter.WithoutPayloads needs Filter.Keys")
-	case f.Newest && f.State != StateDead:
-		return fmt.Errorf("Filter.Newest needs Filter.State %q", StateDead)
+// detailedEntry converts an entry, and adds its outputs and the results of Once if the filter asks for them.
+func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
+	e = entryOf(f)
+	if filter.Keys == nil || filter.WithoutPayloads {
+		return e, nil
 	}
 
-	switch f.State {
-	case "", StateReceived, StateLeased, StateWaiting, StateDead, StateProcessed, StateUnprocessed, StateGivenUp:
-		return nil
-	default:
-		return fmt.Errorf("Filter.State %q is unknown", f.State)
-	}
-}
+	e.Revision = f.Revision()
+	e.History = historyOf(f.History)
 
-func (f Filter) internal() operator.Filter {
-	converted := operator.Filter{
-		State:           string(f.State),
-		Consumer:        f.Consumer,
-		EventID:         f.EventID,
-		OlderThan:       f.OlderThan,
-		Newest:          f.Newest,
-		Brief:           f.Brief,
-		Blocking:        f.Blocking,
-		WithoutPayloads: f.WithoutPayloads,
-		Unpublished:     f.Unpublished,
-	}
-	if f.Keys != nil {
-		converted.Keys = identityKeys(f.Keys)
+	outputs, steps, err := operator.For(ib.db).Details(ctx, f.Key)
+	if err == nil {
+		e.Outputs, err = publish.List(outputs)
 	}
 
-	return converted
-}
+	if err != nil {
+		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
+	}
 
-// Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
-// ordered by ReceivedAt, and followed by events with unpublished outputs. Other listings are ordered by the time in the
-// event's key.
-//
-// Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
-// consistent snapshot. An error ends the iteration.
-//
-// Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an
-// index; anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
-func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		found := 0
-		each := func(e operator.Entry) bool {
-			found++
+	for _, edit := range f.Edits(steps) {
+		e.Edits = append(e.Edits, Attribution{At: edit.At, By: edit.By, Reason: edit.Reason})
+	}
 
-			entry, err := ib.detailedEntry(ctx, e, f)
-
-			wantsMore := yield(entry, err)
-			reachedLimit := f.Limit > 0 && found == f.Limit
-
-			return wantsMore && err == nil && !reachedLimit
-		}
-
-		err := f.check()
-		if err == nil {
-			err = operator.For(ib.db).List(ctx, f.internal(), each)
-		}
-
-		if err != nil {
-			yield(Entry{}, fmt.Errorf("inbox: listing events: %w", err))
+	for _, s := range steps {
+		switch {
+		case !operator.IsInternal(s):
+			e.Steps = append(e.Steps, s.Name)
+		case s.Name == operator.OriginalStep && !filter.Brief:
+			if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 {
+				e.Original = original[0]
+			}
 		}
 	}
-}
 
-func identityKeys(keys []Key) []identity.Key {
-	converted := make([]identity.Key, len(keys))
-	for i, key := range keys {
-		converted[i] = identity.Key(key)
-	}
-
-	return converted
+	return e, nil
 }
 
 func entriesOf(found []operator.Entry) (entries []Entry) {
@@ -284,43 +321,6 @@ func entryOf(f operator.Entry) Entry {
 	return e
 }
 
-// detailedEntry converts an entry, and adds its outputs and the results of Once if the filter asks for them.
-func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
-	e = entryOf(f)
-	if filter.Keys == nil || filter.WithoutPayloads {
-		return e, nil
-	}
-
-	e.Revision = f.Revision()
-	e.History = historyOf(f.History)
-
-	outputs, steps, err := operator.For(ib.db).Details(ctx, f.Key)
-	if err == nil {
-		e.Outputs, err = publish.List(outputs)
-	}
-
-	if err != nil {
-		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
-	}
-
-	for _, edit := range f.Edits(steps) {
-		e.Edits = append(e.Edits, Attribution{At: edit.At, By: edit.By, Reason: edit.Reason})
-	}
-
-	for _, s := range steps {
-		switch {
-		case !operator.IsInternal(s):
-			e.Steps = append(e.Steps, s.Name)
-		case s.Name == operator.OriginalStep && !filter.Brief:
-			if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 {
-				e.Original = original[0]
-			}
-		}
-	}
-
-	return e, nil
-}
-
 func historyOf(records []wire.Record) (history []HistoryRecord) {
 	for _, r := range wire.Trim(records) { // Requeue appends without trimming
 		history = append(history, HistoryRecord{
@@ -335,44 +335,6 @@ func historyOf(records []wire.Record) (history []HistoryRecord) {
 
 	return history
 }
-
-// MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.
-type MessageQuery struct {
-	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep,
-	// and with another state only stored messages. StateGivenUp needs no Payload, and then lists the events by
-	// descending key without reading the records of handled events.
-	State    State
-	Consumer string
-	// Error is a case-insensitive substring of the last error.
-	Error string
-	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched,
-	// except with StateGivenUp.
-	Payload string
-	// Limit is the largest number of matches that one call returns. The default is 100.
-	Limit int
-	// Cursor continues the search from where an earlier call stopped.
-	Cursor string
-}
-
-// Match is an event that a search has found, without its message and topic.
-type Match struct {
-	Entry
-	// Part is the first part of the event's data that has matched.
-	Part Part
-}
-
-// Part is a part of the data that the inbox keeps of an event. Later versions may add parts.
-type Part string
-
-// The parts that [Inbox.SearchMessages] searches.
-const (
-	PartMessage  Part = operator.PartMessage  // the payload of the stored message
-	PartOriginal Part = operator.PartOriginal // the payload before an edit, see [Entry].Original
-	PartOutput   Part = operator.PartOutput   // the payload of a saved output, see [Entry].Outputs
-	// PartStep is a result of [Once], or the ordering key that a dead letter has blocked.
-	PartStep      Part = operator.PartStep
-	PartLastError Part = operator.PartLastError // the last error of an event that was given up, see [Entry].Resolution
-)
 
 // SearchMessages finds events by their stored content, for example by an order number or for an erasure request. It
 // searches unprocessed messages, then dead letters, then originals and steps, and then outputs. Messages are returned
@@ -413,3 +375,41 @@ func (ib *Inbox) SearchMessages(ctx context.Context, q MessageQuery) (matches []
 
 	return matches, last.Format(), nil
 }
+
+// MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.
+type MessageQuery struct {
+	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep,
+	// and with another state only stored messages. StateGivenUp needs no Payload, and then lists the events by
+	// descending key without reading the records of handled events.
+	State    State
+	Consumer string
+	// Error is a case-insensitive substring of the last error.
+	Error string
+	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched,
+	// except with StateGivenUp.
+	Payload string
+	// Limit is the largest number of matches that one call returns. The default is 100.
+	Limit int
+	// Cursor continues the search from where an earlier call stopped.
+	Cursor string
+}
+
+// Match is an event that a search has found, without its message and topic.
+type Match struct {
+	Entry
+	// Part is the first part of the event's data that has matched.
+	Part Part
+}
+
+// Part is a part of the data that the inbox keeps of an event. Later versions may add parts.
+type Part string
+
+// The parts that [Inbox.SearchMessages] searches.
+const (
+	PartMessage  Part = operator.PartMessage  // the payload of the stored message
+	PartOriginal Part = operator.PartOriginal // the payload before an edit, see [Entry].Original
+	PartOutput   Part = operator.PartOutput   // the payload of a saved output, see [Entry].Outputs
+	// PartStep is a result of [Once], or the ordering key that a dead letter has blocked.
+	PartStep      Part = operator.PartStep
+	PartLastError Part = operator.PartLastError // the last error of an event that was given up, see [Entry].Resolution
+)

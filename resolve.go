@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -113,6 +114,88 @@ func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err erro
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionErased}, keys...)
 }
 
+// Resolve works like [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took
+// the action and why:
+//
+//	n, err := ib.Resolve(ctx,
+//		inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
+//
+// It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role
+// may not insert steps, the action takes effect without a resolution, and an error is logged.
+func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64, error) {
+	action, ok := resolvingActions[r.Kind]
+	decision, err := decisionOf("Resolution", r.By, r.Reason)
+
+	switch {
+	case !ok:
+		return 0, fmt.Errorf("inbox: Resolution.Kind %q must be %q, %q or %q",
+			identity.Printable(string(r.Kind)), ResolutionDiscarded, ResolutionCancelled, ResolutionErased)
+	case err != nil:
+		return 0, err
+	}
+
+	defer ib.workers.Wake()
+
+	n, err := action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
+	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
+		ib.advice.WarnAlways(advice.UnrecordedResolution.With(r.Kind),
+			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
+
+		var more int64
+
+		decision.Unrecorded = true
+		more, err = action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
+		n += more
+	}
+
+	if err != nil {
+		return n, fmt.Errorf("inbox: %s: %w", action.doing, err)
+	}
+
+	return n, nil
+}
+
+var resolvingActions = map[ResolutionKind]struct {
+	doing string
+	run   func(o *operator.Operator, ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error)
+}{
+	ResolutionDiscarded: {"discarding", (*operator.Operator).DiscardAll},
+	ResolutionCancelled: {"cancelling", (*operator.Operator).CancelAll},
+	ResolutionErased:    {"erasing", (*operator.Operator).EraseAll},
+}
+
+// Resolution records that an event was given up or erased. It is kept as long as the event's record, see
+// [Entry].Resolution.
+type Resolution struct {
+	Kind ResolutionKind
+	// At is when the action was taken, on the database's clock.
+	At time.Time
+	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a
+	// printable form. They outlast an erasure, so keep customers' data out of them.
+	By, Reason string
+	// Handled reports that the handler's writes had been committed, and only its unpublished outputs were given up.
+	Handled bool
+}
+
+// ResolutionKind is the action that a [Resolution] records. Later versions may add kinds.
+type ResolutionKind string
+
+// The kinds of resolutions.
+const (
+	ResolutionDiscarded = ResolutionKind(wire.Discarded) // by [Inbox.Discard]
+	ResolutionCancelled = ResolutionKind(wire.Cancelled) // by [Inbox.Cancel]
+	ResolutionErased    = ResolutionKind(wire.Erased)    // by [Inbox.Erase]
+	ResolutionExpired   = ResolutionKind(wire.Expired)   // by [WithDeadLetterRetention]
+)
+
+func resolutionOf(r *wire.Resolution) *Resolution {
+	if r == nil {
+		return nil
+	}
+
+	return &Resolution{Kind: ResolutionKind(r.Kind), At: r.At, By: r.By, Reason: r.Reason, Handled: r.Handled}
+}
+
 // Forget deletes the record of an event, with its stored outputs, its stored message and its [Once] results, so that
 // the next delivery calls the handler again. It returns whether there was a record. A worker that is handling the
 // stored message loses its lease. An event that the middleware is currently handling has no record yet, and is not
@@ -169,14 +252,6 @@ func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
 	return ib.pause(ctx, consumer, false, operator.Decision{})
 }
 
-func checkConsumerName(consumer string) error {
-	if consumer == "" || identity.Printable(consumer) != consumer { // Inbox.Subscriber refuses such a name
-		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
-	}
-
-	return nil
-}
-
 func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
 	if err := checkConsumerName(consumer); err != nil {
 		return err
@@ -195,29 +270,26 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d oper
 	return nil
 }
 
-// Resolution records that an event was given up or erased. It is kept as long as the event's record, see
-// [Entry].Resolution.
-type Resolution struct {
-	Kind ResolutionKind
-	// At is when the action was taken, on the database's clock.
-	At time.Time
-	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a
-	// printable form. They outlast an erasure, so keep customers' data out of them.
-	By, Reason string
-	// Handled reports that the handler's writes had been committed, and only its unpublished outputs were given up.
-	Handled bool
+// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would
+// obey it.
+func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
+	snapshot, _ := heartbeat.Read(ctx, ib.db) // if the heartbeats cannot be read, the pause is allowed
+	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0)
+	if !c.IgnoresPause || c.CanPause {
+		return nil
+	}
+
+	return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
+		"or use Inbox.AddHandler (see docs/dead-letters.md)", ErrNotPausable, consumer)
 }
 
-// ResolutionKind is the action that a [Resolution] records. Later versions may add kinds.
-type ResolutionKind string
+func checkConsumerName(consumer string) error {
+	if consumer == "" || identity.Printable(consumer) != consumer { // Inbox.Subscriber refuses such a name
+		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
+	}
 
-// The kinds of resolutions.
-const (
-	ResolutionDiscarded = ResolutionKind(wire.Discarded) // by [Inbox.Discard]
-	ResolutionCancelled = ResolutionKind(wire.Cancelled) // by [Inbox.Cancel]
-	ResolutionErased    = ResolutionKind(wire.Erased)    // by [Inbox.Erase]
-	ResolutionExpired   = ResolutionKind(wire.Expired)   // by [WithDeadLetterRetention]
-)
+	return nil
+}
 
 // Attribution records who took an action that does not give an event up: an edit, a pause or a mark.
 type Attribution struct {
@@ -239,62 +311,4 @@ func decisionOf(typeName, by, reason string) (operator.Decision, error) {
 	}
 
 	return operator.Decision{By: identity.Printable(by), Reason: identity.LastError(errors.New(reason))}, nil
-}
-
-// Resolve works like [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took
-// the action and why:
-//
-//	n, err := ib.Resolve(ctx,
-//		inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
-//
-// It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role
-// may not insert steps, the action takes effect without a resolution, and an error is logged.
-func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64, error) {
-	action, ok := resolvingActions[r.Kind]
-	decision, err := decisionOf("Resolution", r.By, r.Reason)
-
-	switch {
-	case !ok:
-		return 0, fmt.Errorf("inbox: Resolution.Kind %q must be %q, %q or %q",
-			identity.Printable(string(r.Kind)), ResolutionDiscarded, ResolutionCancelled, ResolutionErased)
-	case err != nil:
-		return 0, err
-	}
-
-	defer ib.workers.Wake()
-
-	n, err := action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
-	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
-		ib.advice.WarnAlways(advice.UnrecordedResolution.With(r.Kind),
-			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
-
-		var more int64
-
-		decision.Unrecorded = true
-		more, err = action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
-		n += more
-	}
-
-	if err != nil {
-		return n, fmt.Errorf("inbox: %s: %w", action.doing, err)
-	}
-
-	return n, nil
-}
-
-var resolvingActions = map[ResolutionKind]struct {
-	doing string
-	run   func(o *operator.Operator, ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error)
-}{
-	ResolutionDiscarded: {"discarding", (*operator.Operator).DiscardAll},
-	ResolutionCancelled: {"cancelling", (*operator.Operator).CancelAll},
-	ResolutionErased:    {"erasing", (*operator.Operator).EraseAll},
-}
-
-func resolutionOf(r *wire.Resolution) *Resolution {
-	if r == nil {
-		return nil
-	}
-
-	return &Resolution{Kind: ResolutionKind(r.Kind), At: r.At, By: r.By, Reason: r.Reason, Handled: r.Handled}
 }

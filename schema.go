@@ -11,26 +11,86 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// WithRowLevelSecurity makes [Inbox.Migrate] and [Schema] enable PostgreSQL's row-level security on the inbox's tables
-// and partitions. Every role except their owner then needs policies, and pg_dump needs a role that owns them or has
-// BYPASSRLS. See [Security]. By default it is off, but omitting the option never disables it on existing tables. With
-// other dialects the option is an error.
+// Migrate creates the inbox's tables, or updates them to the version that this library needs. It also creates the
+// schema given with [WithTable]. It runs in one transaction, except on MySQL, where the next call resumes an
+// interrupted migration. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no
+// privilege to create tables.
 //
-// [Security]: https://github.com/watermill-inbox/inbox/blob/main/docs/security.md
-func WithRowLevelSecurity() Option {
-	return optionFunc(func(c *config) error {
-		if _, ok := c.engine.(schema.AccessControl); !ok {
-			return fmt.Errorf("WithRowLevelSecurity: %s has no row-level security", c.engine.Name())
+// Migrate converts tables of the legacy format, see [From the legacy format]. If it finds another program's table or an
+// unknown schema, it changes nothing and returns an error that describes them.
+//
+// [From the legacy format]: https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#from-the-legacy-format
+func (ib *Inbox) Migrate(ctx context.Context) error {
+	first, err := schema.For(ib.db).Migrate(ctx, ib.layout())
+	if err != nil {
+		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
+	}
+
+	if first {
+		ib.logOtherInboxes(ctx)
+	}
+
+	if ib.period > 0 {
+		if err := ib.upkeep.MakePartitions(ctx); err != nil {
+			return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
 		}
+	}
 
-		c.rowSecurity = true
-
-		return nil
-	})
+	return nil
 }
 
-func (c *config) layout() schema.Layout {
-	return schema.Layout{Period: c.period, RowSecurity: c.rowSecurity}
+// logOtherInboxes names the other inboxes in the database, in case the user has misspelled the name of this inbox.
+func (ib *Inbox) logOtherInboxes(ctx context.Context) {
+	if all, err := schema.For(ib.db).InboxNames(ctx); err == nil && len(all) > 1 {
+		ib.logger.Info(
+			"Inbox created new tables, which do not contain the events recorded by other inboxes in this database",
+			watermill.LogFields{
+				"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
+			})
+	}
+}
+
+// Migrations describes the migration status of the inbox's tables.
+type Migrations struct {
+	// Applied is the number of the newest migration that was applied, or 0 if the tables do not exist. Known is the
+	// newest migration in this library, which also works with newer tables.
+	Applied, Known int
+	// Pending is the SQL that [Inbox.Migrate] would run now, without future partitions. It is "" if there is nothing to
+	// do. A pending conversion for [WithPartitioning] appears as an SQL comment.
+	Pending string
+	// Others are the names of other inboxes in the database, in the form of [WithTable]. It is only filled in if this
+	// inbox has no tables, since it may have the wrong name.
+	Others []string
+}
+
+// Migrations returns what [Inbox.Migrate] would do. It changes nothing.
+func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
+	m.Applied, m.Known, m.Pending, err = schema.For(ib.db).Pending(ctx, ib.layout())
+	if err != nil {
+		return m, fmt.Errorf("inbox: reading the migrations of %s: %w", ib.tables.Ledger, err)
+	}
+
+	if ib.period > 0 {
+		flat, err := ib.upkeep.IsFlat(ctx)
+		if err != nil {
+			return m, fmt.Errorf("inbox: looking for partitions of %s: %w", ib.tables.Ledger, err)
+		}
+
+		if flat {
+			m.Pending += fmt.Sprintf(
+				"-- %s becomes a partitioned table, which cannot be undone. Its rows stay in the default partition.\n",
+				ib.tables.Ledger)
+		}
+	}
+
+	if m.Applied == 0 {
+		m.Others, err = schema.For(ib.db).InboxNames(ctx)
+		if err != nil {
+			return m, fmt.Errorf("inbox: looking for inboxes beside %s: %w", ib.tables.Ledger, err)
+		}
+	}
+
+	return m, nil
 }
 
 // Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
@@ -100,84 +160,24 @@ func (ib *Inbox) Ready(ctx context.Context) error {
 	return nil
 }
 
-// Migrations describes the migration status of the inbox's tables.
-type Migrations struct {
-	// Applied is the number of the newest migration that was applied, or 0 if the tables do not exist. Known is the
-	// newest migration in this library, which also works with newer tables.
-	Applied, Known int
-	// Pending is the SQL that [Inbox.Migrate] would run now, without future partitions. It is "" if there is nothing to
-	// do. A pending conversion for [WithPartitioning] appears as an SQL comment.
-	Pending string
-	// Others are the names of other inboxes in the database, in the form of [WithTable]. It is only filled in if this
-	// inbox has no tables, since it may have the wrong name.
-	Others []string
-}
-
-// Migrations returns what [Inbox.Migrate] would do. It changes nothing.
-func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
-	m.Applied, m.Known, m.Pending, err = schema.For(ib.db).Pending(ctx, ib.layout())
-	if err != nil {
-		return m, fmt.Errorf("inbox: reading the migrations of %s: %w", ib.tables.Ledger, err)
-	}
-
-	if ib.period > 0 {
-		flat, err := ib.upkeep.IsFlat(ctx)
-		if err != nil {
-			return m, fmt.Errorf("inbox: looking for partitions of %s: %w", ib.tables.Ledger, err)
-		}
-
-		if flat {
-			m.Pending += fmt.Sprintf(
-				"-- %s becomes a partitioned table, which cannot be undone. Its rows stay in the default partition.\n",
-				ib.tables.Ledger)
-		}
-	}
-
-	if m.Applied == 0 {
-		m.Others, err = schema.For(ib.db).InboxNames(ctx)
-		if err != nil {
-			return m, fmt.Errorf("inbox: looking for inboxes beside %s: %w", ib.tables.Ledger, err)
-		}
-	}
-
-	return m, nil
-}
-
-// Migrate creates the inbox's tables, or updates them to the version that this library needs. It also creates the
-// schema given with [WithTable]. It runs in one transaction, except on MySQL, where the next call resumes an
-// interrupted migration. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no
-// privilege to create tables.
+// WithRowLevelSecurity makes [Inbox.Migrate] and [Schema] enable PostgreSQL's row-level security on the inbox's tables
+// and partitions. Every role except their owner then needs policies, and pg_dump needs a role that owns them or has
+// BYPASSRLS. See [Security]. By default it is off, but omitting the option never disables it on existing tables. With
+// other dialects the option is an error.
 //
-// Migrate converts tables of the legacy format, see [From the legacy format]. If it finds another program's table or an
-// unknown schema, it changes nothing and returns an error that describes them.
-//
-// [From the legacy format]: https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#from-the-legacy-format
-func (ib *Inbox) Migrate(ctx context.Context) error {
-	first, err := schema.For(ib.db).Migrate(ctx, ib.layout())
-	if err != nil {
-		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
-	}
-
-	if first {
-		ib.logOtherInboxes(ctx)
-	}
-
-	if ib.period > 0 {
-		if err := ib.upkeep.MakePartitions(ctx); err != nil {
-			return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
+// [Security]: https://github.com/watermill-inbox/inbox/blob/main/docs/security.md
+func WithRowLevelSecurity() Option {
+	return optionFunc(func(c *config) error {
+		if _, ok := c.engine.(schema.AccessControl); !ok {
+			return fmt.Errorf("WithRowLevelSecurity: %s has no row-level security", c.engine.Name())
 		}
-	}
 
-	return nil
+		c.rowSecurity = true
+
+		return nil
+	})
 }
 
-// logOtherInboxes names the other inboxes in the database, in case the user has misspelled the name of this inbox.
-func (ib *Inbox) logOtherInboxes(ctx context.Context) {
-	if all, err := schema.For(ib.db).InboxNames(ctx); err == nil && len(all) > 1 {
-		ib.logger.Info(
-			"Inbox created new tables, which do not contain the events recorded by other inboxes in this database",
-			watermill.LogFields{
-				"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
-			})
-	}
+func (c *config) layout() schema.Layout {
+	return schema.Layout{Period: c.period, RowSecurity: c.rowSecurity}
 }

@@ -15,6 +15,37 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
+// Stats is the state of an inbox.
+type Stats struct {
+	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
+	Consumers []ConsumerStats
+	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
+	// appears after its first run.
+	Upkeep []UpkeepStats
+	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name. See also [Process.IgnoresPause].
+	Paused []string
+	// Pauses says who paused each of these consumers, when and why. It lacks the pauses of earlier versions of the
+	// library.
+	Pauses map[string]Attribution
+	// Retention is the value of [WithRetention], or 0 if events are kept forever.
+	Retention time.Duration
+	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
+	// the oldest partition's period.
+	Partitions      int
+	OldestPartition time.Time
+	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
+	// SQLite the size of the database file.
+	Bytes int64
+	// Outage reports that this process holds its messages, because it cannot write to the database.
+	Outage bool
+	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none
+	// has recorded a retention. It is for tools, which do not have the options of the services.
+	RecordedRetention time.Duration
+	// Unpublished lists the consumers whose outputs wait to be published, ordered by name. [Filter].Unpublished lists
+	// the events.
+	Unpublished []UnpublishedStats
+}
+
 // ConsumerStats counts a consumer's unfinished messages by [State], and its dead letters. A stored message is
 // unfinished until its event is processed and the handler's outputs are published.
 type ConsumerStats struct {
@@ -47,37 +78,6 @@ type UnpublishedStats struct {
 	// AtLeast reports that counting stopped after the oldest 2,000 events of all consumers on a shard. Events is then a
 	// lower bound, and other consumers may be missing.
 	AtLeast bool
-}
-
-// Stats is the state of an inbox.
-type Stats struct {
-	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
-	Consumers []ConsumerStats
-	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
-	// appears after its first run.
-	Upkeep []UpkeepStats
-	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name. See also [Process.IgnoresPause].
-	Paused []string
-	// Pauses says who paused each of these consumers, when and why. It lacks the pauses of earlier versions of the
-	// library.
-	Pauses map[string]Attribution
-	// Retention is the value of [WithRetention], or 0 if events are kept forever.
-	Retention time.Duration
-	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
-	// the oldest partition's period.
-	Partitions      int
-	OldestPartition time.Time
-	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
-	// SQLite the size of the database file.
-	Bytes int64
-	// Outage reports that this process holds its messages, because it cannot write to the database.
-	Outage bool
-	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none
-	// has recorded a retention. It is for tools, which do not have the options of the services.
-	RecordedRetention time.Duration
-	// Unpublished lists the consumers whose outputs wait to be published, ordered by name. [Filter].Unpublished lists
-	// the events.
-	Unpublished []UnpublishedStats
 }
 
 // UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
@@ -141,6 +141,51 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	return stats, nil
 }
 
+// Activity is the last hour of a consumer, in all processes that call [Inbox.Run].
+type Activity struct {
+	Consumer string
+	// Minutes has 60 elements, the oldest first. The last minute is still in progress.
+	Minutes []ActivityMinute
+}
+
+// ActivityMinute is one minute of an [Activity].
+type ActivityMinute struct {
+	Start time.Time
+	// Succeeded, Failed and Duplicates are counted as in [ProcessConsumer].
+	Succeeded, Failed, Duplicates int64
+	// Backlog is the number of unfinished stored messages, within the limits of [ConsumerStats]. HasBacklog is false if
+	// no process measured it in this minute.
+	Backlog    int64
+	HasBacklog bool
+}
+
+// Activity returns the outcomes and the backlog of each consumer that had any in the last hour, ordered by name. Unlike
+// [Inbox.Rates], it tells successes from failures, and counts an event when it is attempted.
+func (ib *Inbox) Activity(ctx context.Context) (activity []Activity, err error) {
+	snapshot, err := heartbeat.Read(ctx, ib.db)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
+	}
+
+	consumers, sampled, now := snapshot.Activity()
+
+	for _, name := range slices.Sorted(maps.Keys(consumers)) {
+		a := Activity{Consumer: name}
+
+		for minute := now - heartbeat.Minutes + 1; minute <= now; minute++ {
+			p := consumers[name][minute]
+			_, measured := sampled[minute]
+			a.Minutes = append(a.Minutes, ActivityMinute{
+				minute.Start(), p.Succeeded, p.Failed, p.Duplicates, p.Backlog, measured,
+			})
+		}
+
+		activity = append(activity, a)
+	}
+
+	return activity, nil
+}
+
 // Rate is a consumer's recent throughput.
 type Rate struct {
 	Consumer string
@@ -168,6 +213,41 @@ func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
 	}
 
 	return rates, nil
+}
+
+// Consumers returns the printable names of the consumers that the database knows, in order: those that have received a
+// message in any process, that a [Process] lists, or that have stored messages.
+func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
+	names, err := ib.registry.Names(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: reading the recorded consumers: %w", err)
+	}
+
+	snapshot, err := heartbeat.Read(ctx, ib.db)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
+	}
+
+	for name, a := range snapshot.Availability() {
+		if !a.Unnamed {
+			names = append(names, name)
+		}
+	}
+
+	for _, p := range snapshot.Processes() {
+		names = slices.AppendSeq(names, maps.Keys(p.Consumers))
+	}
+
+	stats, err := ib.Stats(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, c := range stats.Consumers {
+		names = append(names, c.Consumer)
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(names))), nil
 }
 
 // Finding is a setting or state that endangers the inbox's guarantees. The page [Command line] explains how
@@ -224,84 +304,4 @@ func (ib *Inbox) warnOfStalledOutbox(ctx context.Context) {
 	for _, f := range findings {
 		ib.advice.WarnAlways(advice.StalledOutbox, errors.New(f.Problem), nil)
 	}
-}
-
-// Activity is the last hour of a consumer, in all processes that call [Inbox.Run].
-type Activity struct {
-	Consumer string
-	// Minutes has 60 elements, the oldest first. The last minute is still in progress.
-	Minutes []ActivityMinute
-}
-
-// ActivityMinute is one minute of an [Activity].
-type ActivityMinute struct {
-	Start time.Time
-	// Succeeded, Failed and Duplicates are counted as in [ProcessConsumer].
-	Succeeded, Failed, Duplicates int64
-	// Backlog is the number of unfinished stored messages, within the limits of [ConsumerStats]. HasBacklog is false if
-	// no process measured it in this minute.
-	Backlog    int64
-	HasBacklog bool
-}
-
-// Activity returns the outcomes and the backlog of each consumer that had any in the last hour, ordered by name. Unlike
-// [Inbox.Rates], it tells successes from failures, and counts an event when it is attempted.
-func (ib *Inbox) Activity(ctx context.Context) (activity []Activity, err error) {
-	snapshot, err := heartbeat.Read(ctx, ib.db)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
-	}
-
-	consumers, sampled, now := snapshot.Activity()
-
-	for _, name := range slices.Sorted(maps.Keys(consumers)) {
-		a := Activity{Consumer: name}
-
-		for minute := now - heartbeat.Minutes + 1; minute <= now; minute++ {
-			p := consumers[name][minute]
-			_, measured := sampled[minute]
-			a.Minutes = append(a.Minutes, ActivityMinute{
-				minute.Start(), p.Succeeded, p.Failed, p.Duplicates, p.Backlog, measured,
-			})
-		}
-
-		activity = append(activity, a)
-	}
-
-	return activity, nil
-}
-
-// Consumers returns the printable names of the consumers that the database knows, in order: those that have received a
-// message in any process, that a [Process] lists, or that have stored messages.
-func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
-	names, err := ib.registry.Names(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: reading the recorded consumers: %w", err)
-	}
-
-	snapshot, err := heartbeat.Read(ctx, ib.db)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
-	}
-
-	for name, a := range snapshot.Availability() {
-		if !a.Unnamed {
-			names = append(names, name)
-		}
-	}
-
-	for _, p := range snapshot.Processes() {
-		names = slices.AppendSeq(names, maps.Keys(p.Consumers))
-	}
-
-	stats, err := ib.Stats(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, c := range stats.Consumers {
-		names = append(names, c.Consumer)
-	}
-
-	return slices.Compact(slices.Sorted(slices.Values(names))), nil
 }

@@ -233,3 +233,10 @@ func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, e
 
 	return events, nil
 }
+
+var (
+	errShardedImport = errors.New("inbox: Import does not work with WithShardKey, " +
+		"because an event without its message has no shard key")
+	errShardedCopy = errors.New("inbox: copying does not work with WithShardKey: " +
+		"move the tables with Vitess's MoveTables or Reshard")
+)
