@@ -60,15 +60,6 @@ func (r *Replies) Publish(topic string, replies ...*message.Message) error {
 	return nil
 }
 
-// sendAtOnce makes Publish pass on the replies of a handler that has no transaction.
-func (r *Replies) sendAtOnce(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		msg.SetContext(context.WithValue(msg.Context(), collectedKey{r}, (*[]*message.Message)(nil)))
-
-		return h(msg)
-	}
-}
-
 // Close closes the Publisher.
 func (r *Replies) Close() error { return r.Publisher.Close() }
 
@@ -133,5 +124,14 @@ func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		return nil, nil
+	}
+}
+
+// sendAtOnce makes Publish pass on the replies of a handler that has no transaction.
+func (r *Replies) sendAtOnce(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		msg.SetContext(context.WithValue(msg.Context(), collectedKey{r}, (*[]*message.Message)(nil)))
+
+		return h(msg)
 	}
 }

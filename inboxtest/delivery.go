@@ -13,6 +13,48 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
+// Deliver delivers a copy of the message once, to the handler in a router behind the inbox. It returns the messages
+// that [inbox.Inbox.Publisher] published after the commit, followed by the messages that the handler returned, or the
+// error that nacked the message; a panic is returned as an error.
+//
+// For a duplicate, Deliver returns the event's messages again, although the inbox publishes only the messages that have
+// not gone out. To count the copies, pass a publisher that records them to [inbox.Inbox.Publisher].
+func Deliver[H Handler](t testing.TB, env *Env, handler H, msg *message.Message) ([]*message.Message, error) {
+	t.Helper()
+
+	c := startConsumer(t, env, handlerFunc(handler))
+	defer c.stop()
+
+	d := c.deliver(msg)
+
+	return d.published, d.err
+}
+
+// Handler is the constraint for a router's handler functions, with or without returned messages.
+type Handler interface {
+	message.HandlerFunc | message.NoPublishHandlerFunc |
+		func(*message.Message) ([]*message.Message, error) | func(*message.Message) error
+}
+
+func handlerFunc[H Handler](h H) message.HandlerFunc {
+	consume := func(h message.NoPublishHandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return nil, h(msg) }
+	}
+
+	switch h := any(h).(type) {
+	case message.HandlerFunc:
+		return h
+	case func(*message.Message) ([]*message.Message, error):
+		return h
+	case message.NoPublishHandlerFunc:
+		return consume(h)
+	case func(*message.Message) error:
+		return consume(h)
+	default:
+		panic("unreachable: not a Handler")
+	}
+}
+
 // consumer is a router with one handler behind the inbox. The handler gets its messages from source, and the messages
 // that it returns go to sink.
 type consumer struct {
@@ -65,9 +107,6 @@ type delivery struct {
 // isRecorded reports whether the event is on record after the delivery.
 func (d delivery) isRecorded() bool { return d.err == nil || errors.Is(d.err, errAnswerLost) }
 
-// isOfMessage reports whether a context is derived from the context of a delivered message.
-func isOfMessage(ctx context.Context) bool { return ctx.Value(trailKey{}) != nil }
-
 // deliver delivers a copy of the message, so that changes by the handler do not affect the next delivery.
 func (c *consumer) deliver(msg *message.Message) delivery {
 	tr := &trail{history: &history{}, reported: make(chan delivery, 1)}
@@ -88,6 +127,18 @@ func (c *consumer) deliver(msg *message.Message) delivery {
 
 	return d
 }
+
+// trail is in the context of a delivery, and leads to the history of its event.
+type trail struct {
+	history    *history
+	ranHandler bool
+	reported   chan delivery // passes the result to [consumer.deliver]
+}
+
+type trailKey struct{}
+
+// isOfMessage reports whether a context is derived from the context of a delivered message.
+func isOfMessage(ctx context.Context) bool { return ctx.Value(trailKey{}) != nil }
 
 // report is a middleware that passes the result to deliver.
 func report(h message.HandlerFunc) message.HandlerFunc {

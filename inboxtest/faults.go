@@ -9,27 +9,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-var (
-	errInjected = errors.New("inboxtest: injected failure")
-	errPanicked = errors.New("the handler panicked")
-)
-
-// conflict is an error that every dialect retries: PostgreSQL sees a serialization failure in its SQLState, SQLite a
-// busy database in its Code, and MySQL a deadlock in its Number.
-type conflict struct{ Number uint16 }
-
-const (
-	deadlock     = 1213 // MySQL's ER_LOCK_DEADLOCK
-	sqliteBusy   = 5
-	sqliteLocked = 6
-)
-
-func (conflict) Error() string    { return "inboxtest: injected conflict with another transaction" }
-func (conflict) SQLState() string { return "40001" }
-func (conflict) Code() int        { return sqliteBusy }
-func (conflict) Unwrap() error    { return errInjected }
-
-var errAnswerLost = errors.New("inboxtest: the commit succeeded but its response was lost")
+// faults has the instructions for the inbox's connections, and records what the handler does on them.
+type faults struct {
+	mu      sync.Mutex
+	plan    plan
+	working *conn // the connection of the running handler, or nil
+	run     handlerRun
+}
 
 // plan describes the faults to inject.
 type plan struct {
@@ -39,14 +25,6 @@ type plan struct {
 	needsContext bool // refuse writes that lack the message's context; only if one message is in flight
 
 	inspect func(db *sql.DB) // looks into a transaction whose commit is refused; may be nil
-}
-
-// faults has the instructions for the inbox's connections, and records what the handler does on them.
-type faults struct {
-	mu      sync.Mutex
-	plan    plan
-	working *conn // the connection of the running handler, or nil
-	run     handlerRun
 }
 
 // handlerRun is what a handler did in its latest run.
@@ -59,30 +37,6 @@ type handlerRun struct {
 	inTx           inTxUsage
 
 	publishedWithoutContext bool
-}
-
-// inTxUsage follows a handler's calls of inbox.InTx by their savepoints.
-type inTxUsage struct {
-	open         bool
-	completed    int  // outermost calls that succeeded
-	wroteOutside bool // the handler also wrote outside InTx, so it needs the middleware, which allows many calls
-}
-
-func (u *inTxUsage) observe(query string) {
-	switch query {
-	case "SAVEPOINT " + bridge.OutermostInTx:
-		u.open = true
-	case "ROLLBACK TO SAVEPOINT " + bridge.OutermostInTx:
-		u.open = false
-	case "RELEASE SAVEPOINT " + bridge.OutermostInTx:
-		if u.open {
-			u.completed++
-		}
-
-		u.open = false
-	default:
-		u.wroteOutside = u.wroteOutside || (!u.open && !bridge.IsPlainRead(query))
-	}
 }
 
 func (f *faults) arm(p plan) {
@@ -168,6 +122,15 @@ func (f *faults) onStatement(c *conn, query string) error {
 	return errInjected
 }
 
+func (f *faults) notePublishWithoutContext() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.plan.needsContext && f.working != nil {
+		f.run.publishedWithoutContext = true
+	}
+}
+
 // onEnd is called for a commit or rollback, and returns the error for a commit. The inbox's own transactions, such as
 // those of inbox.Once and of its probes, never fail.
 func (f *faults) onEnd(c *conn, commit bool) error {
@@ -209,4 +172,28 @@ func (f *faults) inspect(c *conn) {
 
 	looked.Go(func() { look(db) })
 	looked.Wait()
+}
+
+// inTxUsage follows a handler's calls of inbox.InTx by their savepoints.
+type inTxUsage struct {
+	open         bool
+	completed    int  // outermost calls that succeeded
+	wroteOutside bool // the handler also wrote outside InTx, so it needs the middleware, which allows many calls
+}
+
+func (u *inTxUsage) observe(query string) {
+	switch query {
+	case "SAVEPOINT " + bridge.OutermostInTx:
+		u.open = true
+	case "ROLLBACK TO SAVEPOINT " + bridge.OutermostInTx:
+		u.open = false
+	case "RELEASE SAVEPOINT " + bridge.OutermostInTx:
+		if u.open {
+			u.completed++
+		}
+
+		u.open = false
+	default:
+		u.wroteOutside = u.wroteOutside || (!u.open && !bridge.IsPlainRead(query))
+	}
 }

@@ -19,6 +19,29 @@ type history struct {
 	returned []*message.Message
 }
 
+// startHistory gives an event a new history whenever its handler runs, because the inbox may have forgotten the event.
+func (e *Env) startHistory(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		tr := msg.Context().Value(trailKey{}).(*trail)
+		tr.ranHandler = true
+
+		if ev, ok := inbox.EventFromContext(msg.Context()); ok {
+			e.histories.Store(inbox.KeyOf(ev), tr.history)
+		}
+
+		return h(msg)
+	}
+}
+
+// continueHistory is the hook for duplicates. It attaches the delivery to its event's earlier history. A duplicate that
+// is reported after the handler has started belongs to a nested event, and is ignored.
+func (e *Env) continueHistory(ctx context.Context, ev inbox.Event) {
+	if tr, ok := ctx.Value(trailKey{}).(*trail); ok && !tr.ranHandler {
+		h, _ := e.histories.LoadOrStore(inbox.KeyOf(ev), tr.history)
+		tr.history = h.(*history)
+	}
+}
+
 func (h *history) add(msg *message.Message) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -55,36 +78,4 @@ func (h *history) endDelivery(returned []*message.Message, err error) []*message
 	}
 
 	return slices.Concat(h.kept, h.returned)
-}
-
-// trail is in the context of a delivery, and leads to the history of its event.
-type trail struct {
-	history    *history
-	ranHandler bool
-	reported   chan delivery // passes the result to [consumer.deliver]
-}
-
-type trailKey struct{}
-
-// startHistory gives an event a new history whenever its handler runs, because the inbox may have forgotten the event.
-func (e *Env) startHistory(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		tr := msg.Context().Value(trailKey{}).(*trail)
-		tr.ranHandler = true
-
-		if ev, ok := inbox.EventFromContext(msg.Context()); ok {
-			e.histories.Store(inbox.KeyOf(ev), tr.history)
-		}
-
-		return h(msg)
-	}
-}
-
-// continueHistory is the hook for duplicates. It attaches the delivery to its event's earlier history. A duplicate that
-// is reported after the handler has started belongs to a nested event, and is ignored.
-func (e *Env) continueHistory(ctx context.Context, ev inbox.Event) {
-	if tr, ok := ctx.Value(trailKey{}).(*trail); ok && !tr.ranHandler {
-		h, _ := e.histories.LoadOrStore(inbox.KeyOf(ev), tr.history)
-		tr.history = h.(*history)
-	}
 }

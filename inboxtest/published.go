@@ -1,8 +1,6 @@
 package inboxtest
 
 import (
-	"slices"
-
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/bridge"
@@ -31,24 +29,4 @@ func (e *Env) observePublishers() (err error) {
 // inbox's timer would otherwise write later, and compete with the test's statements and its cleanup.
 func (e *Env) deletePublished() {
 	_ = e.publisher.Close() // a sink closes without an error
-}
-
-func (f *faults) notePublishWithoutContext() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	if f.plan.needsContext && f.working != nil {
-		f.run.publishedWithoutContext = true
-	}
-}
-
-// checkUUIDs requires that receivers can recognise the repetitions of an event's messages.
-func (r *requirement) checkUUIDs(published []*message.Message) {
-	r.t.Helper()
-
-	if i := slices.Index(uuidsOf(published), ""); i >= 0 {
-		r.t.Fatalf("inboxtest: published message %d of %d has no UUID: "+
-			"its receivers cannot tell its redelivery from another message. "+
-			"Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(published))
-	}
 }

@@ -3,7 +3,6 @@ package otelinbox
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"go.opentelemetry.io/otel/attribute"
@@ -73,5 +72,3 @@ func linksTo(contexts []context.Context) (links []trace.Link) {
 
 	return links
 }
-
-func validUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -2,6 +2,7 @@ package otelinbox
 
 import (
 	"fmt"
+	"strings"
 
 	"go.opentelemetry.io/otel/trace"
 )
@@ -32,3 +33,5 @@ func New(opts ...Option) (*Telemetry, error) {
 
 	return t, nil
 }
+
+func validUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -1,7 +1,6 @@
 package pgxinbox
 
 import (
-	"cmp"
 	"context"
 	"sync"
 
@@ -12,85 +11,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// loan is a connection on which a handler runs a statement outside its transaction.
-type loan struct {
-	conn    querier
-	pid     int64
-	bypass  *bridge.Bypass
-	release func() // returns the connection; safe to call more than once
-}
-
-// watch calls send, and cancels its statement if that waits for the handler's locks.
-func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
-
-// acquire takes a connection from the pool for a handler's goroutine. It fails instead of waiting if handlers keep
-// holding the whole pool.
-func acquire(
-	ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass,
-) (conn *pgxpool.Conn, release func(), err error) {
-	size := int(pool.Stat().MaxConns())
-
-	giveBack, err := bypass.BorrowFrom(ctx, size, watchExhaustion(pool), func(ctx context.Context) (err error) {
-		conn, err = pool.Acquire(ctx)
-
-		return err
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-
-	return conn, sync.OnceFunc(func() {
-		conn.Release()
-		giveBack()
-	}), nil
-}
-
-// watchExhaustion returns a function that reports whether all connections of a pool are in use, and none has been
-// handed out since the previous call. A connection that the pool is still opening is not in use.
-func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
-	handedOut := pool.Stat().AcquireCount()
-
-	return func() bool {
-		stat := pool.Stat()
-		before := handedOut
-		handedOut = stat.AcquireCount()
-
-		return stat.AcquiredConns() >= stat.MaxConns() && handedOut == before
-	}
-}
-
 // watched runs the statements that a handler's goroutine sends outside the handler's transaction. Such a statement
 // could wait for ever for the handler's own locks or connection, so the bypass makes it fail instead.
 type watched struct {
 	bypass  *bridge.Bypass
 	outside querier // a *pgxpool.Pool, or a pgx.Tx, which already has a connection
-}
-
-func (w watched) borrow(ctx context.Context) (loan, error) {
-	if tx, ok := w.outside.(pgx.Tx); ok {
-		return loan{conn: tx, pid: int64(tx.Conn().PgConn().PID()), bypass: w.bypass, release: func() {}}, nil
-	}
-
-	conn, release, err := acquire(ctx, w.outside.(*pgxpool.Pool), w.bypass)
-	if err != nil {
-		return loan{}, err
-	}
-
-	return loan{conn: conn, pid: int64(conn.Conn().PgConn().PID()), bypass: w.bypass, release: release}, nil
-}
-
-// runWatched calls send with a connection. The caller releases the connection, also after an error.
-func runWatched[T any](
-	ctx context.Context, w watched, send func(conn querier) (T, error),
-) (result T, release func(), err error) {
-	l, err := w.borrow(ctx)
-	if err != nil {
-		return result, func() {}, err
-	}
-
-	result, err = resultOf(l.watch, func() (T, error) { return send(l.conn) })
-
-	return result, l.release, err
 }
 
 func (w watched) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
@@ -141,85 +66,76 @@ func (w watched) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return &borrowedResults{BatchResults: sent, loan: l, err: err}
 }
 
-type borrowedRows struct {
-	pgx.Rows
-
-	release func()
-}
-
-func (r borrowedRows) Next() bool {
-	more := r.Rows.Next()
-	if !more {
-		r.Close()
-	}
-
-	return more
-}
-
-// Scan closes the rows after an error, as pgx does.
-func (r borrowedRows) Scan(dest ...any) error {
-	err := r.Rows.Scan(dest...)
+// runWatched calls send with a connection. The caller releases the connection, also after an error.
+func runWatched[T any](
+	ctx context.Context, w watched, send func(conn querier) (T, error),
+) (result T, release func(), err error) {
+	l, err := w.borrow(ctx)
 	if err != nil {
-		r.Close()
+		return result, func() {}, err
 	}
 
-	return err
+	result, err = resultOf(l.watch, func() (T, error) { return send(l.conn) })
+
+	return result, l.release, err
 }
 
-func (r borrowedRows) Close() {
-	r.Rows.Close()
-	r.release()
+// loan is a connection on which a handler runs a statement outside its transaction.
+type loan struct {
+	conn    querier
+	pid     int64
+	bypass  *bridge.Bypass
+	release func() // returns the connection; safe to call more than once
 }
 
-// borrowedResults are the results of a batch, whose statements may still be waiting when SendBatch has returned.
-type borrowedResults struct {
-	pgx.BatchResults
+// watch calls send, and cancels its statement if that waits for the handler's locks.
+func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
 
-	loan loan
-	err  error // the error from watching the SendBatch call
-}
+func (w watched) borrow(ctx context.Context) (loan, error) {
+	if tx, ok := w.outside.(pgx.Tx); ok {
+		return loan{conn: tx, pid: int64(tx.Conn().PgConn().PID()), bypass: w.bypass, release: func() {}}, nil
+	}
 
-func (r *borrowedResults) watch(read func() error) error {
-	err := r.loan.watch(read) // call read even if r.err is set, because read may be the call that closes the results
-
-	return cmp.Or(r.err, err)
-}
-
-func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
-	return resultOf(r.watch, r.BatchResults.Exec)
-}
-
-func (r *borrowedResults) Query() (pgx.Rows, error) { return resultOf(r.watch, r.BatchResults.Query) }
-
-func (r *borrowedResults) QueryRow() pgx.Row {
-	rows, err := r.Query() // Scan closes the rows
+	conn, release, err := acquire(ctx, w.outside.(*pgxpool.Pool), w.bypass)
 	if err != nil {
-		return failedResults(err).QueryRow()
+		return loan{}, err
 	}
 
-	return firstRow{rows}
+	return loan{conn: conn, pid: int64(conn.Conn().PgConn().PID()), bypass: w.bypass, release: release}, nil
 }
 
-func (r *borrowedResults) Close() error {
-	defer r.loan.release()
+// acquire takes a connection from the pool for a handler's goroutine. It fails instead of waiting if handlers keep
+// holding the whole pool.
+func acquire(
+	ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass,
+) (conn *pgxpool.Conn, release func(), err error) {
+	size := int(pool.Stat().MaxConns())
 
-	return r.watch(r.BatchResults.Close)
+	giveBack, err := bypass.BorrowFrom(ctx, size, watchExhaustion(pool), func(ctx context.Context) (err error) {
+		conn, err = pool.Acquire(ctx)
+
+		return err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	return conn, sync.OnceFunc(func() {
+		conn.Release()
+		giveBack()
+	}), nil
 }
 
-type borrowedTx struct {
-	pgx.Tx
+// watchExhaustion returns a function that reports whether all connections of a pool are in use, and none has been
+// handed out since the previous call. A connection that the pool is still opening is not in use.
+func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
+	handedOut := pool.Stat().AcquireCount()
 
-	release func()
-}
+	return func() bool {
+		stat := pool.Stat()
+		before := handedOut
+		handedOut = stat.AcquireCount()
 
-func (t borrowedTx) Commit(ctx context.Context) error {
-	defer t.release()
-
-	return t.Tx.Commit(ctx)
-}
-
-func (t borrowedTx) Rollback(ctx context.Context) error {
-	defer t.release()
-
-	return t.Tx.Rollback(ctx)
+		return stat.AcquiredConns() >= stat.MaxConns() && handedOut == before
+	}
 }

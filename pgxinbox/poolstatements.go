@@ -95,41 +95,6 @@ func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx
 	return firstRow{result}
 }
 
-// SendBatch runs the statements of a batch.
-func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	query := representativeQuery(b)
-
-	scope, outside, err := s.route(ctx, query)
-
-	switch {
-	case err != nil:
-		return pgx.FailedBatchResults(b, err)
-	case scope == nil:
-		return outside.SendBatch(ctx, b)
-	case beginsTx(b):
-		return pgx.FailedBatchResults(b, errBegins)
-	}
-
-	queued := b.QueuedQueries
-	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) {
-		return sendAndBuffer(ctx, scope, conn, queued)
-	})
-
-	return &bufferedResults{queued: queued, received: received, err: err}
-}
-
-// representativeQuery returns the statement by which a batch is routed: the first that may write, or else the last.
-func representativeQuery(b *pgx.Batch) (query string) {
-	for _, queued := range b.QueuedQueries {
-		query = queued.SQL
-		if !bridge.IsPlainRead(query) {
-			break
-		}
-	}
-
-	return query
-}
-
 // CopyFrom writes rows with COPY.
 func (s statements) CopyFrom(
 	ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource,

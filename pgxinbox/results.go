@@ -5,18 +5,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// resultOf calls fn through a wrapper that passes on only an error. It returns the result of fn and the error of the
-// wrapper.
-func resultOf[T any](wrapper func(func() error) error, fn func() (T, error)) (result T, err error) {
-	err = wrapper(func() (err error) {
-		result, err = fn()
-
-		return err
-	})
-
-	return result, err
-}
-
 // rows wraps a query's rows, so that every use of the connection goes through scope.withConn. That includes Scan and
 // Values: after an error, pgx closes the rows, which reads the remaining rows from the connection.
 type rows struct {
@@ -101,4 +89,16 @@ func (r *results) QueryRow() pgx.Row {
 
 func (r *results) Close() error {
 	return r.scope.withConn(func(*pgx.Conn) error { return r.BatchResults.Close() })
+}
+
+// resultOf calls fn through a wrapper that passes on only an error. It returns the result of fn and the error of the
+// wrapper.
+func resultOf[T any](wrapper func(func() error) error, fn func() (T, error)) (result T, err error) {
+	err = wrapper(func() (err error) {
+		result, err = fn()
+
+		return err
+	})
+
+	return result, err
 }

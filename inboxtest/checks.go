@@ -175,6 +175,17 @@ func (r *requirement) checkOutputs(outputs []*message.Message) {
 	}
 }
 
+// checkUUIDs requires that receivers can recognise the repetitions of an event's messages.
+func (r *requirement) checkUUIDs(published []*message.Message) {
+	r.t.Helper()
+
+	if i := slices.Index(uuidsOf(published), ""); i >= 0 {
+		r.t.Fatalf("inboxtest: published message %d of %d has no UUID: "+
+			"its receivers cannot tell its redelivery from another message. "+
+			"Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(published))
+	}
+}
+
 func uuidsOf(messages []*message.Message) []string {
 	uuids := make([]string, len(messages))
 	for i, msg := range messages {

@@ -1,0 +1,114 @@
+package cqrsinbox
+
+import (
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+)
+
+// NewEventProcessor replaces [cqrs.NewEventProcessorWithConfig]. Invalid options are reported when a handler is added.
+func NewEventProcessor(
+	ib *inbox.Inbox, router *message.Router, config cqrs.EventProcessorConfig, opts ...inbox.SubscriberOption,
+) (*cqrs.EventProcessor, error) {
+	routes, err := newRoutes(ib, config, config.Marshaler, opts)
+	if err != nil {
+		return nil, err
+	}
+
+	// Each constructor in this file builds two layers of processors, with the inbox between them, see [routes]. The
+	// caller gets the front processor, which only forwards messages. A back processor decodes them and calls the
+	// handler. It registers its handler function on a scratch router, which never runs.
+	front := config
+	front.Marshaler = frontMarshaler{config.Marshaler, routes}
+	front.OnHandle = func(p cqrs.EventProcessorOnHandleParams) error {
+		return routes.forward(p.Handler.HandlerName(), p.Message)
+	}
+	front.SubscriberConstructor = func(p cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+		sub, err := config.SubscriberConstructor(p)
+		if err != nil {
+			return nil, err
+		}
+
+		back := config
+		scratch := message.NewDefaultRouter(nil)
+		back.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return sub, nil
+		}
+
+		processor, err := cqrs.NewEventProcessorWithConfig(scratch, back)
+		if err != nil {
+			return nil, err
+		}
+
+		if err := processor.AddHandlers(p.EventHandler); err != nil {
+			return nil, err
+		}
+
+		return routes.add(p.HandlerName, sub, scratch, p.EventName)
+	}
+
+	return cqrs.NewEventProcessorWithConfig(router, front)
+}
+
+// NewEventGroupProcessor replaces [cqrs.NewEventGroupProcessorWithConfig]. A group is one consumer: its handlers share
+// a transaction, and if any of them fails, all are rolled back.
+//
+// A group keeps the order of its events across retries. Events without an ordering key share one key, so they are
+// handled one at a time, and all wait for a failed event. To let unrelated events continue, use a preset with an
+// ordering key, or pass [inbox.WithStoreOnFailure] and [inbox.WithOrderingKey]. [inbox.WithoutOrder] gives up the
+// order.
+func NewEventGroupProcessor(
+	ib *inbox.Inbox, router *message.Router, config cqrs.EventGroupProcessorConfig, opts ...inbox.SubscriberOption,
+) (*cqrs.EventGroupProcessor, error) {
+	routes, err := newRoutes(ib, config, config.Marshaler, opts)
+	if err != nil {
+		return nil, err
+	}
+
+	front := config
+	front.Marshaler = frontMarshaler{config.Marshaler, routes}
+	front.OnHandle = func(p cqrs.EventGroupProcessorOnHandleParams) error {
+		return routes.forward(p.GroupName, p.Message)
+	}
+	front.SubscriberConstructor = func(
+		p cqrs.EventGroupProcessorSubscriberConstructorParams,
+	) (message.Subscriber, error) {
+		sub, err := config.SubscriberConstructor(p)
+		if err != nil {
+			return nil, err
+		}
+
+		back := config
+		scratch := message.NewDefaultRouter(nil)
+		back.SubscriberConstructor = func(
+			cqrs.EventGroupProcessorSubscriberConstructorParams,
+		) (message.Subscriber, error) {
+			return sub, nil
+		}
+
+		processor, err := cqrs.NewEventGroupProcessorWithConfig(scratch, back)
+		if err != nil {
+			return nil, err
+		}
+
+		if err := processor.AddHandlersGroup(p.EventGroupName, p.EventGroupHandlers...); err != nil {
+			return nil, err
+		}
+
+		var types []string
+		for _, h := range p.EventGroupHandlers {
+			types = append(types, config.Marshaler.Name(h.NewEvent()))
+		}
+
+		ordered, err := routes.add(p.EventGroupName, ordering.Sequence{Subscriber: sub}, scratch, types...)
+		if err != nil || !isExcluded(ordered) {
+			return ordered, err
+		}
+
+		return sub, nil // inbox.WithoutHandlers names the group, so it keeps its own subscriber, without the Sequence
+	}
+
+	return cqrs.NewEventGroupProcessorWithConfig(router, front)
+}

@@ -1,0 +1,134 @@
+package pgxinbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// SendBatch runs the statements of a batch.
+func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	query := representativeQuery(b)
+
+	scope, outside, err := s.route(ctx, query)
+
+	switch {
+	case err != nil:
+		return pgx.FailedBatchResults(b, err)
+	case scope == nil:
+		return outside.SendBatch(ctx, b)
+	case beginsTx(b):
+		return pgx.FailedBatchResults(b, errBegins)
+	}
+
+	queued := b.QueuedQueries
+	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) {
+		return sendAndBuffer(ctx, scope, conn, queued)
+	})
+
+	return &bufferedResults{queued: queued, received: received, err: err}
+}
+
+// representativeQuery returns the statement by which a batch is routed: the first that may write, or else the last.
+func representativeQuery(b *pgx.Batch) (query string) {
+	for _, queued := range b.QueuedQueries {
+		query = queued.SQL
+		if !bridge.IsPlainRead(query) {
+			break
+		}
+	}
+
+	return query
+}
+
+// sendAndBuffer sends the queries as a batch without their callbacks, and buffers the results up to the first error.
+func sendAndBuffer(
+	ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery,
+) (received []*poolRows, err error) {
+	var withoutCallbacks pgx.Batch
+	for _, query := range queued {
+		withoutCallbacks.Queue(query.SQL, query.Arguments...)
+	}
+
+	sent := conn.SendBatch(ctx, &withoutCallbacks)
+
+	for range queued {
+		result := &poolRows{scope: scope}
+
+		err := result.open(sent.Query())
+		if err == nil {
+			err = result.fetchAll() // also closes the rows
+		}
+
+		if err != nil {
+			_ = sent.Close()
+			return received, err
+		}
+
+		received = append(received, result)
+	}
+
+	return received, sent.Close()
+}
+
+// bufferedResults are the results of a batch under a handler. They no longer occupy the connection, so the batch's
+// callbacks may send statements.
+type bufferedResults struct {
+	queued   []*pgx.QueuedQuery
+	received []*poolRows // the results up to the first error
+	next     int
+	err      error
+}
+
+func (b *bufferedResults) Query() (pgx.Rows, error) {
+	if b.next >= len(b.received) {
+		return failedResults(cmp.Or(b.err, errors.New("pgxinbox: the batch has no further result"))).Query()
+	}
+
+	b.next++
+
+	return b.received[b.next-1], nil
+}
+
+func (b *bufferedResults) Exec() (pgconn.CommandTag, error) {
+	result, err := b.Query()
+	if err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	defer result.Close()
+
+	return result.CommandTag(), nil
+}
+
+func (b *bufferedResults) QueryRow() pgx.Row {
+	result, _ := b.Query() // Scan closes the rows, and returns the error
+
+	return firstRow{result}
+}
+
+// Close calls the callbacks of the unread results. If a statement has failed, its callback is the last that is called.
+func (b *bufferedResults) Close() error {
+	for i := b.next; i < len(b.queued) && i <= len(b.received); i++ {
+		b.next = i
+		if b.queued[i].Fn == nil {
+			continue
+		}
+
+		if err := b.queued[i].Fn(b); err != nil {
+			b.err = err
+
+			break
+		}
+	}
+
+	b.next = len(b.queued)
+
+	return b.err
+}
+
+func (*bufferedResults) Tx() pgx.Tx { return nil }

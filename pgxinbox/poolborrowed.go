@@ -1,0 +1,92 @@
+package pgxinbox
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+type borrowedRows struct {
+	pgx.Rows
+
+	release func()
+}
+
+func (r borrowedRows) Next() bool {
+	more := r.Rows.Next()
+	if !more {
+		r.Close()
+	}
+
+	return more
+}
+
+// Scan closes the rows after an error, as pgx does.
+func (r borrowedRows) Scan(dest ...any) error {
+	err := r.Rows.Scan(dest...)
+	if err != nil {
+		r.Close()
+	}
+
+	return err
+}
+
+func (r borrowedRows) Close() {
+	r.Rows.Close()
+	r.release()
+}
+
+// borrowedResults are the results of a batch, whose statements may still be waiting when SendBatch has returned.
+type borrowedResults struct {
+	pgx.BatchResults
+
+	loan loan
+	err  error // the error from watching the SendBatch call
+}
+
+func (r *borrowedResults) watch(read func() error) error {
+	err := r.loan.watch(read) // call read even if r.err is set, because read may be the call that closes the results
+
+	return cmp.Or(r.err, err)
+}
+
+func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
+	return resultOf(r.watch, r.BatchResults.Exec)
+}
+
+func (r *borrowedResults) Query() (pgx.Rows, error) { return resultOf(r.watch, r.BatchResults.Query) }
+
+func (r *borrowedResults) QueryRow() pgx.Row {
+	rows, err := r.Query() // Scan closes the rows
+	if err != nil {
+		return failedResults(err).QueryRow()
+	}
+
+	return firstRow{rows}
+}
+
+func (r *borrowedResults) Close() error {
+	defer r.loan.release()
+
+	return r.watch(r.BatchResults.Close)
+}
+
+type borrowedTx struct {
+	pgx.Tx
+
+	release func()
+}
+
+func (t borrowedTx) Commit(ctx context.Context) error {
+	defer t.release()
+
+	return t.Tx.Commit(ctx)
+}
+
+func (t borrowedTx) Rollback(ctx context.Context) error {
+	defer t.release()
+
+	return t.Tx.Rollback(ctx)
+}

@@ -1,0 +1,227 @@
+package pgxinbox
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// poolRows are the rows of a [Pool] under a handler. They stream from source, which occupies the transaction's
+// connection. When another statement needs the connection, the scope calls Buffer to read the rest into memory.
+type poolRows struct {
+	scope  *bridge.Scope
+	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
+	fields []pgconn.FieldDescription
+	types  *pgtype.Map // the connection's type map, which is not safe for concurrent use
+
+	// Guarded by the cursor, because another goroutine may buffer the rows.
+	source   pgx.Rows // nil once it is read to the end or closed
+	buffered [][][]byte
+	tag      pgconn.CommandTag
+
+	current [][]byte
+	closed  bool
+	err     error
+}
+
+func (r *poolRows) open(source pgx.Rows, err error) error {
+	if err != nil {
+		return err
+	}
+
+	r.source = source
+	r.fields = slices.Clone(source.FieldDescriptions())
+	r.types = source.TypeMap()
+
+	return nil
+}
+
+func (r *poolRows) Next() (more bool) {
+	if r.closed {
+		return false
+	}
+
+	r.err = r.read(func() error {
+		err := r.onSource(r.fetch)
+		more = len(r.buffered) > 0
+		if more {
+			r.current = r.buffered[0]
+			r.buffered = r.buffered[1:]
+		}
+
+		return err
+	})
+	r.closed = !more
+
+	return more
+}
+
+func (r *poolRows) Close() {
+	if r.closed {
+		return
+	}
+
+	err := r.read(r.Discard)
+	r.closed = true
+	r.err = cmp.Or(r.err, err)
+}
+
+// closeOn closes the rows after an error, as pgx does.
+func (r *poolRows) closeOn(err error) error {
+	if err != nil {
+		r.err = cmp.Or(r.err, err)
+		r.Close()
+	}
+
+	return err
+}
+
+func (r *poolRows) Scan(dest ...any) error {
+	if len(dest) == 1 {
+		if scanner, ok := dest[0].(pgx.RowScanner); ok {
+			return r.closeOn(scanner.ScanRow(r))
+		}
+	}
+
+	return r.decode(func() error { return pgx.ScanRow(r.types, r.fields, r.current, dest...) })
+}
+
+func (r *poolRows) Values() ([]any, error) {
+	values := make([]any, len(r.current))
+
+	err := r.decode(func() (err error) {
+		for i := 0; i < len(values) && err == nil; i++ {
+			raw := r.current[i]
+			field := r.fields[i]
+
+			known, ok := r.types.TypeForOID(field.DataTypeOID)
+
+			switch {
+			case raw == nil: // SQL NULL stays nil
+			case ok:
+				values[i], err = known.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
+			case field.Format == pgx.TextFormatCode:
+				values[i] = string(raw)
+			default:
+				values[i] = raw
+			}
+		}
+
+		return err
+	})
+
+	return values, err
+}
+
+// decode calls fn with exclusive use of the type map.
+func (r *poolRows) decode(fn func() error) error {
+	err := r.scope.Locked(func() error {
+		return r.scope.Raw(func(any) error { return fn() })
+	})
+
+	return r.closeOn(err)
+}
+
+func (r *poolRows) Err() error                                   { return r.err }
+func (r *poolRows) CommandTag() pgconn.CommandTag                { return r.tag }
+func (r *poolRows) FieldDescriptions() []pgconn.FieldDescription { return r.fields }
+func (r *poolRows) RawValues() [][]byte                          { return r.current }
+func (r *poolRows) TypeMap() *pgtype.Map                         { return r.types }
+func (*poolRows) Conn() *pgx.Conn                                { return nil }
+
+// Buffer implements [bridge.Result].
+func (r *poolRows) Buffer() error { return r.onSource(r.fetchAll) }
+
+// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
+func (r *poolRows) ReadAhead(limit int) (done bool, err error) {
+	err = r.onSource(func() error { return r.fetchUpTo(limit) })
+
+	return r.source == nil, err
+}
+
+// Discard implements [bridge.Result].
+func (r *poolRows) Discard() error { return r.onSource(r.closeSource) }
+
+// read calls fn with exclusive use of the rows, and tells the cursor whether they have freed the connection.
+func (r *poolRows) read(fn func() error) error {
+	if r.cursor == nil {
+		return fn()
+	}
+
+	return r.cursor.Read(func() (bool, error) {
+		err := fn()
+
+		return r.source == nil, err
+	})
+}
+
+// onSource calls fn, unless the source has ended. fn runs within Scope.Raw, which keeps database/sql from rolling back
+// on the connection while fn reads from it.
+func (r *poolRows) onSource(fn func() error) error {
+	if r.source == nil {
+		return nil
+	}
+
+	return r.scope.Raw(func(any) error { return fn() })
+}
+
+// fetch buffers a row, or closes the source.
+func (r *poolRows) fetch() error {
+	if !r.source.Next() {
+		return r.closeSource()
+	}
+
+	values := slices.Clone(r.source.RawValues())
+	for i := range values {
+		values[i] = bytes.Clone(values[i])
+	}
+
+	r.buffered = append(r.buffered, values)
+
+	return nil
+}
+
+// fetchUpTo buffers rows until limit of them are unread, or the source has ended.
+func (r *poolRows) fetchUpTo(limit int) (err error) {
+	for r.source != nil && len(r.buffered) < limit {
+		err = r.fetch()
+	}
+
+	return err
+}
+
+func (r *poolRows) fetchAll() error { return r.fetchUpTo(math.MaxInt) }
+
+func (r *poolRows) closeSource() error {
+	source := r.source
+	source.Close()
+	r.tag = source.CommandTag()
+	r.source = nil
+
+	return source.Err()
+}
+
+type firstRow struct{ rows pgx.Rows }
+
+func (f firstRow) Scan(dest ...any) error {
+	_, err := pgx.CollectOneRow(f.rows, func(row pgx.CollectableRow) (struct{}, error) {
+		for _, target := range dest {
+			if _, ok := target.(*pgtype.DriverBytes); ok {
+				return struct{}{}, errors.New("pgxinbox: pgtype.DriverBytes would be invalid when " +
+					"QueryRow's Scan returns")
+			}
+		}
+
+		return struct{}{}, row.Scan(dest...)
+	})
+
+	return err
+}
