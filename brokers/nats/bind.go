@@ -10,9 +10,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// subscribe subscribes as Watermill's subscriber does, except that messages are acked manually. A preset binds to
-// target, or stands by while another subscriber has that consumer to itself. Other subscribers select their consumer by
-// their configuration.
+// subscribe starts the deliveries to consumer.receive. It subscribes as Watermill's subscriber does, except that
+// messages are acked manually.
+//
+// A preset binds to target, or stands by while another subscriber has that consumer to itself (see turn.go and
+// term.go). Other subscribers select their consumer by their configuration, and target may be nil.
 func (c *consumer) subscribe(target *nats.ConsumerInfo) error {
 	subject, binding, err := c.bindConsumer(target)
 	if err != nil {

@@ -25,16 +25,22 @@ const (
 )
 
 // catchUp keeps the order of ordering keys after a restart, a crash or a lost connection. The server sends new messages
-// at once, but unacked messages only after their NakDelay or AckWait. So the messages of a new link are withheld until
-// all of the consumer's unacked messages have arrived, and are then released in the order of the stream.
+// at once, but unacked messages only after their NakDelay or AckWait. For example, if a process crashes with the
+// messages 5 and 6 unacked, the next process receives 7, and only later 5 and 6. A catch-up restores the order:
 //
-// A delivery to another member of the queue group ends the catch-up: members share no order, and would wait for each
-// other.
+//  1. The first delivery on a new subscription or connection (a [link]) begins the catch-up, in trackDelivery.
+//  2. consumer.enqueue withholds the arriving messages, here 7, 5 and 6.
+//  3. runCatchUps, in its own goroutine, looks up the consumer until all of its unacked messages have arrived.
+//  4. endCatchUp releases the withheld messages in the order of the stream: 5, 6, 7.
+//
+// A catch-up also ends at its time limit, and after a delivery to another member of the queue group: members share no
+// order, and would wait for each other. The server numbers the deliveries to all members, so such a delivery shows as a
+// gap in the numbers.
 type catchUp struct {
 	link         link
 	stream, name string // these identify the server's consumer
 	last         uint64 // the number (consumer sequence) of the link's latest delivery
-	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
+	arriving     uint64 // the stream sequence of that delivery, until consumer.receive returns; otherwise 0
 
 	began      time.Time // zero while no catch-up is running
 	reported   uint64    // the consumer's count of deliveries at the first lookup of this catch-up
@@ -103,6 +109,7 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 	return began, gap
 }
 
+// finishArrival lets countHeld count the message that trackDelivery has last seen.
 func (c *consumer) finishArrival() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,6 +203,8 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 			u.reported = info.Delivered.Consumer
 		}
 
+		// The first lookup has counted deliveries that have still not arrived here, so another member has them. An
+		// exclusive subscription (see term.go) has no other members.
 		wentElsewhere := u.last < u.reported && unread == 0 && time.Since(before.began) > transitTime
 		shared := !c.isExclusive() && wentElsewhere
 

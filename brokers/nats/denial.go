@@ -9,6 +9,10 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
+// The server does not answer a request that the user's permissions deny, so the request only times out. The server
+// reports the denial separately, and the client keeps it as the connection's last error. That error names the subject
+// only in its text.
+
 // denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.
 func denialOf(conn *nats.Conn, suffix string) error {
 	last := conn.LastError()
@@ -19,8 +23,7 @@ func denialOf(conn *nats.Conn, suffix string) error {
 	return nil
 }
 
-// withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied
-// request. It returns any other err, including nil, unchanged.
+// withRefusal adds the server's last permission error to a timeout. It returns any other err, including nil, unchanged.
 func withRefusal(conn *nats.Conn, err error) error {
 	last := conn.LastError()
 	denied := errors.Is(last, nats.ErrPermissionViolation) && !isHarmlessDenial(last)

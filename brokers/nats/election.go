@@ -49,7 +49,7 @@ func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, at
 			}
 		}
 
-		// During a takeover (see bookmark.go), a preset's consumer is missing until its successor exists.
+		// During a takeover (see takeover.go), a preset's consumer is missing until its successor exists.
 		beingReplaced := s.isPreset() && errors.Is(err, nats.ErrConsumerNotFound)
 
 		switch {

@@ -12,8 +12,13 @@ import (
 // another error if the service has a position in a consumer that the preset cannot use, because a new consumer would
 // deliver the whole stream again.
 //
-// There are two candidates: former has the service's name, as with Watermill's DurablePrefix, and own has the name that
-// the preset gives its consumers.
+// There are two main candidates. For the service "billing" and the topic "orders", they are:
+//
+//	former   "billing", as created by Watermill's subscriber with a DurablePrefix
+//	own      "billing_orders", as created by the preset
+//
+// If former does not exist, findWithoutDurable also considers the consumer of Watermill's pkg/jetstream, and a
+// [bookmark].
 func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
 	former, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
 	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
@@ -30,7 +35,7 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 		return own, nil
 	case former == nil:
 		return s.findWithoutDurable(stream, topic, own)
-	case isPush(former) && readsTopic(former.Config, stream, topic):
+	case isPush(former) && readsTopic(former.Config, stream, topic): // prefer former, unless it is unused and behind
 		superseded := own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former)
 		if superseded {
 			return own, nil
@@ -71,7 +76,8 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 		return own, nil
 	}
 
-	// A successor (see bookmark.go) may have replaced the bookmark since the first lookup.
+	// Since findConsumer's lookup, another instance may have created the successor (see successor.go) and removed the
+	// bookmark. So look for the service's name once more.
 	late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name))
 	if late != nil && overlapsAny(filtersOf(late.Config), topic) {
 		return s.adopt(late, topic)

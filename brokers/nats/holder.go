@@ -43,8 +43,11 @@ func (h holder) sign(description string) string {
 }
 
 // recordHolder writes the holder's subject and signature to the consumer. The caller has already subscribed to that
-// subject. recordHolder returns errContested if the consumer has changed since the report, or if its deliver subject
-// cannot move. It returns errUpdateRefused for a permanent refusal, such as a missing permission.
+// subject. recordHolder looks the consumer up, checks that it still matches the report, and sends its configuration
+// back with these two changes. It works on the JSON, to keep the settings that the client does not know.
+//
+// It returns errContested if the consumer has changed since the report, or if its deliver subject cannot move. It
+// returns errUpdateRefused for a permanent refusal, such as a missing permission.
 func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 	current, err := s.requestConsumer("$JS.API.CONSUMER.INFO."+report.Stream+"."+report.Name, nil)
 	if err != nil {
@@ -114,6 +117,7 @@ func (s *Subscriber) updateSubject(info *nats.ConsumerInfo) string {
 // codeConsumerDoesNotExist is the server's answer to an update of a deleted consumer (JSConsumerDoesNotExist).
 const codeConsumerDoesNotExist nats.ErrorCode = 10149
 
+// classifyUpdateError turns the failure of an update into errContested or errUpdateRefused, where one of them applies.
 func classifyUpdateError(err error) error {
 	refusal := new(nats.APIError) // stays zero unless the server has answered
 	errors.As(err, &refusal)

@@ -11,6 +11,9 @@ import (
 // frontier finds out whether a subscription has missed a new message. The server numbers its deliveries, but a gap in
 // these numbers is no proof: a change of the consumer's leader also leaves a gap, and often loses only redeliveries of
 // handled messages. So the stream sequences must have a gap too.
+//
+// For example, if a delivery number is skipped after the message 20, and the next new message is 21, nothing was
+// missed. If the next new message is 23, it counts as overtaking.
 type frontier struct {
 	sub    *nats.Subscription
 	newest uint64 // the highest stream sequence that sub has received

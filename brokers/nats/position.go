@@ -16,6 +16,10 @@ const maxEarlyAcks = 4096
 //
 // NATS has two numberings. The stream sequence (the reports' fields Stream) identifies a message, and the delivery
 // number (the fields Consumer) counts the consumer's deliveries.
+//
+// For example, a report without pending acks shows that delivery 10 was the message 100, so the floor is 100. The
+// deliveries 11 and 12 bring the messages 103 and 107. If 12 is acked first, that ack is early, and the floor stays.
+// The ack of 11 then raises the floor to 107.
 type position struct {
 	floor    uint64 // all of the consumer's messages up to this stream sequence are acked; 0 if none is known
 	reported uint64 // the floor in the last report

@@ -52,12 +52,13 @@ func (s *Subscriber) ensureConsumer(topic string) (*nats.ConsumerInfo, error) {
 	return info, checkMaxDeliver(info)
 }
 
-// createConsumer starts at the oldest message. Nothing distinguishes a new service from a service whose consumer
-// Watermill has deleted, and any later start could skip events.
+// createConsumer creates the preset's own consumer, which starts at the oldest message. Nothing distinguishes a new
+// service from a service whose consumer Watermill has deleted, and any later start could skip events.
 func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
 	config := s.presetConfig(topic)
 
-	// Unless members can return messages, the first member would keep a backlog of the whole limit to itself.
+	// Use the high limit only if the members of the queue group can give waiting messages back (see share.go).
+	// Otherwise the first member would keep that many messages to itself.
 	if config.MaxAckPending > s.lowLimit() {
 		limits, err := s.js.StreamInfo(stream)
 		if err != nil || !allowsReturns(limits) {
@@ -99,7 +100,8 @@ func (s *Subscriber) presetConfig(topic string) nats.ConsumerConfig {
 	}
 }
 
-// lowLimit returns the MaxAckPending for an ordering key, and wherever the default is refused or harmful.
+// lowLimit returns the MaxAckPending that replaces the default if there is an ordering key, if the server refuses the
+// default, or if members cannot give waiting messages back.
 func (s *Subscriber) lowLimit() int {
 	return max(min(defaultMaxAckPending, windowsPerConsumer*s.settings.Prefetch), s.settings.Prefetch)
 }

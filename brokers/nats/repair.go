@@ -10,6 +10,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// When a subscription's consumer is gone, watcher.check calls one of three repairs:
+//
+//	awaitStream   a preset's stream is gone too, so the watcher waits for its restore
+//	recreate      no consumer has the name, so the watcher creates the consumer again
+//	follow        somebody else has already created a new consumer with the name
+//
+// Each repair first detaches from the old consumer. The watcher stays detached, and tries again at each check, until
+// resubscribe has succeeded.
+
 // awaitStream leaves a deleted stream to the operator: a new stream would take its subjects, and prevent its restore.
 func (w *watcher) awaitStream() error {
 	err := fmt.Errorf("stream %q was deleted", w.accepted.Stream)
@@ -25,8 +34,8 @@ func (w *watcher) awaitStream() error {
 }
 
 // recreate creates a deleted consumer again with the settings that it had, which may differ from SubscribeOptions. The
-// other members notice the new DeliverSubject or creation time. During a takeover (see bookmark.go), the deletion is
-// expected, and recreate creates the successor instead.
+// other members notice the new DeliverSubject or creation time. During a [takeover], the deletion is expected, and
+// recreate creates the successor instead. stream is nil if it is missing or was not looked up.
 func (w *watcher) recreate(stream *nats.StreamInfo) error {
 	deleted := fmt.Errorf("consumer %q of stream %q was deleted", w.accepted.Name, w.accepted.Stream)
 	first := w.detach()
@@ -36,10 +45,10 @@ func (w *watcher) recreate(stream *nats.StreamInfo) error {
 			bridge.LogError(w.logger, "nats-consumer-gone", deleted, w.fields)
 		}
 
-		return w.resubscribe(nil)
+		return w.resubscribe(nil) // without a target, bindConsumer creates the consumer again
 	}
 
-	if !w.streamMissingAt.IsZero() {
+	if !w.streamMissingAt.IsZero() { // the stream was missing, and is back
 		if time.Since(w.streamMissingAt) < restoreGrace {
 			return deleted
 		}

@@ -21,8 +21,14 @@ const (
 	flushTimeout = 5 * time.Second
 )
 
-// end lets running handlers finish, and gives all other messages back to the server. It normally unsubscribes after at
-// most closeStay. In two cases it stays subscribed while handlers run:
+// end lets running handlers finish, and gives all other messages back to the server. It takes three steps:
+//
+//  1. It waits for the handlers while it is still subscribed, for the time stay.
+//  2. It receives the messages that are in transit, and unsubscribes.
+//  3. It waits for the remaining handlers until CloseTimeout, and returns the unhandled messages.
+//
+// The handlers' contexts end after the time grace. stay is normally closeStay, but in two cases it is the whole
+// CloseTimeout:
 //
 //   - With an ordering key, so that no other subscriber gets a message whose key is being handled.
 //   - If the consumer is not durable, because the server would delete the consumer and miss the acks.

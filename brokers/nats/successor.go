@@ -15,6 +15,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// A successor is the consumer that replaces the consumer which Watermill's subscriber has deleted, at the end of a
+// [takeover]. It starts after the floor, the stream sequence up to which all messages are known to be acked. There are
+// two ways to create it:
+//
+//   - A running instance notices the deletion, and uses the last floor that it has seen (completeTakeover).
+//   - A starting instance finds only the [bookmark]. It first waits for a running instance, and then uses the
+//     bookmark's floor (resumeFromBookmark).
+//
+// For example, if the bookmark says 100 and a running instance has seen 140, the successor starts at 141. If that
+// instance has crashed, the successor starts at 101, and repeats 40 messages.
+
 const (
 	// successorWait is how long a starting instance waits for a running instance to create the successor. A running
 	// instance knows a more recent position than the bookmark.
@@ -102,8 +113,9 @@ func (s *Subscriber) resumeFromBookmark(stream, topic string) (*nats.ConsumerInf
 	return successor, err
 }
 
-// createSuccessor creates the consumer that continues after floor. bookmarked says that the takeover has a bookmark.
-// Without one, a starting instance cannot know of the takeover, and may have created the preset's own consumer.
+// createSuccessor creates the consumer that continues after floor, or returns the successor that another instance has
+// created first. bookmarked says that the takeover has a bookmark. Without a bookmark, a starting instance cannot know
+// of the takeover, and may have created the preset's own consumer.
 func (s *Subscriber) createSuccessor(
 	topic string, former *nats.ConsumerInfo, floor uint64, stream *nats.StreamInfo, bookmarked bool,
 ) (*nats.ConsumerInfo, error) {
@@ -123,8 +135,8 @@ func (s *Subscriber) createSuccessor(
 	return successor, nil
 }
 
-// successorConfig returns the successor's configuration, which is the same in all instances, except for the start
-// position. So a second request to create the successor cannot move its deliver subject.
+// successorConfig returns the successor's configuration. Except for the start position, it is the same in all
+// instances, so that a second request to create the successor cannot move its deliver subject.
 func (s *Subscriber) successorConfig(
 	topic string, former *nats.ConsumerInfo, floor uint64, stream *nats.StreamInfo,
 ) nats.ConsumerConfig {

@@ -8,18 +8,22 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// The consumer that Watermill's subscriber has created is deleted when that subscriber stops, and its position with it.
-// So a preset that finds such a consumer in use begins a takeover: it writes a bookmark, and looks the consumer up more
-// often. After the deletion, a running instance creates a new consumer, the successor, at the last position that it has
-// seen. An instance that starts in between finds the bookmark, and waits for that successor instead of creating a
-// consumer at the stream's oldest message.
+// A takeover keeps a service's position while the service switches from Watermill's subscriber to the preset. Both use
+// the same consumer during such a deployment. But Watermill's subscriber deletes the consumer that it has created when
+// it stops, and the position is lost with the consumer. So the preset takes these steps:
 //
-// The bookmark is a second consumer that expires by itself. Its Description field stores the position, as a floor: the
-// stream sequence up to which all messages are acked.
+//  1. It finds that the consumer may still be deleted (considerTakeover).
+//  2. It notes the position on the server in a [bookmark] (beginTakeover), and looks the consumer up more often.
+//  3. After the deletion, it creates a new consumer, the successor, at the last position that it has seen
+//     (successor.go).
+//  4. It subscribes to the successor, retires the bookmark, and ends the takeover (trackTakeover).
 //
-// An interest stream drops a message as soon as no consumer needs it. On such a stream, the bookmark also holds the
-// messages while the service has no other consumer. The instances subscribe to that bookmark, and ack the messages that
-// the service has handled, so that the stream does not fill.
+// An instance that starts between the deletion and step 3 finds the bookmark, and waits for the successor instead of
+// creating a consumer at the stream's oldest message.
+//
+// If Watermill's subscriber is killed, the deletion never comes. That matters only on an interest stream, which drops
+// the messages that no consumer needs. There, the bookmark holds the messages, so the takeover stops after a period
+// (stopHolding).
 
 const (
 	// takeoverInterval is how often a subscription looks up a consumer of Watermill during the first takeoverPeriod.
@@ -37,7 +41,7 @@ const (
 	presenceSuffix = ".no-takeover"
 )
 
-// takeover is a subscription's use of a consumer that Watermill's subscriber may delete.
+// takeover is the state of a subscription whose consumer Watermill's subscriber may delete.
 type takeover struct {
 	former   *nats.ConsumerInfo // the consumer that is being taken over
 	began    time.Time
@@ -50,10 +54,11 @@ type takeover struct {
 	unacked  map[uint64]*nats.Msg // the messages from holding, by stream sequence
 }
 
-// trackTakeover begins, continues or ends a takeover, as a report of the preset's consumer requires.
+// trackTakeover begins, continues or ends a takeover, as a report of the preset's consumer requires. It is called each
+// time that a preset subscribes, and by the watcher after each lookup during a takeover.
 func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
 	ruledOut := c.presence.IsValid() && c.presence.Subject == info.Config.DeliverSubject+presenceSuffix
-	if ruledOut { // see ruleOutTakeover
+	if ruledOut { // ruleOutTakeover has already decided on this consumer
 		return
 	}
 
@@ -75,10 +80,12 @@ func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
 	}
 }
 
-// isReplacedBy reports whether info describes a replacement of the consumer that is being taken over. A new deliver
-// subject alone is no replacement: Watermill's subscriber unsubscribes before it deletes the consumer, and an instance
-// may move the consumer in between. isSameConsumer tolerates a small difference between the creation times, but a
-// consumer that has moved must have exactly the same time.
+// isReplacedBy reports whether info describes a replacement of the consumer that is being taken over. The creation
+// times decide. isSameConsumer tolerates a small difference between them, but if the deliver subject has changed too,
+// they must be exactly equal.
+//
+// A new deliver subject alone is no replacement: Watermill's subscriber unsubscribes before it deletes the consumer,
+// and an instance may move the consumer to another subject in between.
 func (t *takeover) isReplacedBy(info *nats.ConsumerInfo) bool {
 	moved := t.former.Config.DeliverSubject != info.Config.DeliverSubject
 

@@ -10,21 +10,30 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
+// A preset cannot share two kinds of Watermill's consumers: a pull consumer, and a push consumer without a deliver
+// group. If Subscribe failed for them, a rolling deployment would stall, or lose the position when the old version
+// stops. So the preset waits for its turn, and follows the consumer's position meanwhile:
+//
+//  1. subscribe calls awaitTurn, which sets consumer.awaitsTurn instead of subscribing.
+//  2. The watcher passes each new report to keepWaiting, which calls subscribe again.
+//  3. Once a push consumer has no subscriber, takeTurn gives it to one of the waiting instances. A pull consumer is
+//     instead replaced by a successor (see successor.go).
+
 // pullPatience is how long a preset waits for a pull consumer whose messages nobody handles. The server normally
 // deletes such a consumer after 5 s.
 const pullPatience = 15 * time.Second
 
-// awaitTurn handles the consumers of Watermill that a preset cannot share: a pull consumer, and a push consumer without
-// a deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
-// instead, a rolling deployment would stall, or lose the position when the old version stops.
+// awaitTurn marks the subscription as waiting if the preset cannot share the consumer, or takes the turn if the
+// consumer has become vacant.
 //
-// It returns false if the preset should subscribe as usual. That includes a push consumer that nobody else uses, and an
-// exclusive preset on any push consumer, because contend then does the waiting.
+// handled is false if the caller should subscribe as usual. That includes a push consumer that nobody else uses, and an
+// exclusive preset (see term.go) on any push consumer, because contend then does the waiting.
 func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) {
 	waited := c.awaitsTurn
 	c.awaitsTurn = false
 
 	if isPush(info) {
+		// Other instances may want the consumer too. takeTurn leaves successorSuffix on the deliver subject.
 		contested := waited || info.PushBound || strings.HasSuffix(info.Config.DeliverSubject, successorSuffix)
 
 		needsTurn := info.Config.DeliverGroup == "" && !c.isExclusive() && contested
@@ -84,7 +93,7 @@ func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
 
 // keepWaiting takes the next report of the consumer that the preset waits for, and calls awaitTurn again through
 // resubscribe. If a pull consumer has messages but makes no progress for pullPatience, keepWaiting creates its
-// successor (see bookmark.go) instead. If the pull consumer's subscriber was only slow, that costs duplicates.
+// successor instead. If the pull consumer's subscriber was only slow, that costs duplicates.
 func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) error {
 	if isPush(info) {
 		return w.resubscribe(info)
