@@ -110,6 +110,7 @@ func (c *connection) connect(ctx context.Context) (*amqp.Connection, error) {
 	}
 }
 
+// currentOrDialing returns either the open connection or the running attempt to connect, which it starts if necessary.
 func (c *connection) currentOrDialing() (*amqp.Connection, *dialing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

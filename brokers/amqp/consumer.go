@@ -41,7 +41,9 @@ const (
 	closeGrace   = 10 * time.Second
 )
 
-// consumer is the state of one Subscribe call.
+// consumer is the state of one Subscribe call. Its goroutine, run, alternates between consuming on a channel (a [link])
+// and opening the next channel. consume has three parts: feed passes the deliveries on, watch reports the health
+// meanwhile, and end lets the handlers finish when the Subscribe ends.
 type consumer struct {
 	*Subscriber
 	params        wmamqp.BuildTopologyParams

@@ -13,8 +13,11 @@ import (
 // queue's properties.
 //
 // AMQP cannot read a queue's properties, but a refused declaration names one property and its current value. So each
-// refusal corrects the next declaration, until the server accepts it. If a refusal cannot be read, because the server
-// has cut it at 255 bytes or changed its wording, the result is an unknown queue.
+// refusal corrects the next declaration, until the server accepts it. For example, if the server answers that
+// 'x-message-ttl' is inequivalent and currently '60000', the next declaration includes that argument.
+//
+// If a refusal cannot be read, because the server has cut it at 255 bytes or changed its wording, the result is an
+// unknown queue.
 func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 	const mostProperties = 32
 
@@ -120,8 +123,7 @@ func (q queue) with(d difference) queue {
 		q.durable = d.current == true
 	case d.property == "auto_delete":
 		q.autoDelete = d.current == true
-	case d.property == amqp.QueueTypeArg && d.current != amqp.QueueTypeQuorum:
-		// The default case sets the type quorum, which keeps the delivery limit.
+	case d.property == amqp.QueueTypeArg && d.current != amqp.QueueTypeQuorum: // a quorum queue takes the default case
 		q.arguments[amqp.QueueTypeArg] = d.current
 		if d.current == nil { // RabbitMQ 3 does not record the default type
 			q.arguments[amqp.QueueTypeArg] = amqp.QueueTypeClassic

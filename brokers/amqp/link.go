@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// link is a channel with a consumer.
+// link is an AMQP channel on which a subscription consumes its queue. A subscription has one link at a time: Subscribe
+// opens the first link, and reopen replaces a lost link.
 type link struct {
 	channel    *amqp.Channel
 	tag        string
@@ -101,7 +102,7 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 	return link{}, false
 }
 
-// build declares the topology.
+// build declares the topology without consuming, for SubscribeInitialize.
 func (c *consumer) build(ctx context.Context) error {
 	if c.isPreset() {
 		return c.topology.ensure(ctx)

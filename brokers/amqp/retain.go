@@ -6,6 +6,18 @@ import (
 	"time"
 )
 
+// A failing message with an ordering key is retained: it is retried in this process instead of being requeued. A quorum
+// queue takes back a consumer's messages in the order of their latest delivery, so a message that was requeued even
+// once would reach the next consumer behind its successors.
+//
+// The server does not see these retries, so the subscriber enforces the delivery limit. Package prefetch calls retain
+// after each failure, and calls delivery.Nack once retain returns false:
+//
+//	the delivery limit is   the message is retained           and then
+//	known                   until the limit is used up        rejected for good
+//	known to be unlimited   without an end
+//	unknown                 until retainTimeout has passed    requeued
+
 const (
 	deliveryCountHeader = "x-delivery-count"
 	// retainTimeout is how long a failing message is retained (retried in this process) if the configuration has no
@@ -21,10 +33,6 @@ var (
 )
 
 // retain counts a failure of a message with an ordering key, and reports whether to retry it in this process.
-//
-// A quorum queue takes back a consumer's messages in the order of their latest delivery, so a message that was requeued
-// even once would reach the next consumer behind its successors. The server does not see local retries, so the delivery
-// limit is enforced here.
 func (d *delivery) retain() bool {
 	if d.config.Consume.NoRequeueOnNack {
 		return false

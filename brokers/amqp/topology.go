@@ -26,7 +26,12 @@ var (
 )
 
 // topology is the exchange, the queue and the binding of a preset's subscription. It creates missing parts if the user
-// may do so, and uses existing parts as they are.
+// may do so, and uses existing parts as they are. The consumer calls it in this order for each new channel:
+//
+//  1. ensure declares the three parts, and collects the queue's weaknesses: the ways in which it is less safe than the
+//     queue that the preset would create.
+//  2. logWeaknesses logs them.
+//  3. watch restores the exchange and the binding while the channel is open.
 type topology struct {
 	connection              *connection
 	exchangeName, queueName string
@@ -40,14 +45,14 @@ type topology struct {
 	queue               queue      // the last known properties, with which a deleted queue is created again
 	ensured             bool       // ensure has succeeded before, so a part that is missing now was deleted
 	weaknesses, logged  string     // the weaknesses that ensure has last found, and that logWeaknesses has last logged
-	mayInspect, mayBind bool       // false after a refusal; watch does not repeat it, since the server logs each one
+	mayInspect, mayBind bool       // false once the server has refused; watch then stops asking, to spare its log
 	checkInterval       time.Duration
 }
 
 // deliveryLimits tells what the server does with a message that keeps failing.
 type deliveryLimits struct {
-	queue      queue
-	dropsAfter int
+	queue      queue // the properties that ensure has found
+	dropsAfter int   // the result of queue.dropsAfter on this server
 }
 
 // ensure makes sure that the exchange, the queue and the binding exist, as far as the user's permissions allow.
@@ -129,7 +134,9 @@ func (t *topology) restoreExchange(ctx context.Context) error {
 }
 
 // ensureQueue creates and binds the queue. It returns the queue's properties, and weaknesses that the properties do not
-// show.
+// show. The properties are unknown if the user may not declare the queue, or if they cannot be read.
+//
+// It first looks the queue up, because a declaration does not tell whether it has created the queue.
 func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []string, err error) {
 	_, err = t.connection.inspect(ctx, t.queueName)
 

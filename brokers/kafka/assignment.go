@@ -28,7 +28,7 @@ type assignment struct {
 	endSession context.CancelFunc
 	background *sync.WaitGroup // goroutines that may block until the client is closed
 
-	stamp, previousStamp topicStamp   // tell a recreated topic from its predecessor; written by Setup
+	stamp, previousStamp topicStamp   // the topic's identity in this session and in the previous one; written by Setup
 	offsets              groupOffsets // written by Setup
 
 	marked    chan struct{} // signals that an offset is marked for the next commit
@@ -38,8 +38,9 @@ type assignment struct {
 	reserved map[int32]*prefetch.Source // opened by Setup, and not yet taken by ConsumeClaim
 }
 
-// Setup opens a source for each initial partition, all at once, so that they share the window from the beginning. Even
-// after an error, sarama calls Cleanup.
+// Setup prepares the session. It opens a source for each initial partition, all at once, so that they share the window
+// (the subscription's unfinished messages) from the beginning. It then reads the topic's stamp, starts to watch the
+// topic, and loads the group's offsets. Even after an error, sarama calls Cleanup.
 func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	partitions := session.Claims()[a.topic]
 	a.reserved = a.openSources(session, partitions...)

@@ -15,7 +15,12 @@ import (
 // are paused, sarama takes 100 ms to notice that one is resumed.
 const pauseAfter = 250 * time.Millisecond
 
-// ConsumeClaim feeds the window from a partition until the partition is revoked or the Subscribe ends.
+// ConsumeClaim reads one partition, which sarama calls a claim, until the partition is revoked or the Subscribe ends:
+//
+//  1. takeSource gets the partition's source, through which its records enter the window.
+//  2. If the group has no valid offset, resolveStartOffset decides where to begin.
+//  3. feed offers each record to the window, and waits while the window is full.
+//  4. release waits for the running handlers, before the partition goes to another member.
 func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	records := claim.Messages()
 

@@ -33,8 +33,8 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	return sarama.NewClient(addrs, &own)
 }
 
-// tolerant is a client for a consumer group that tolerates a partition without a leader. With sarama's own client, such
-// a partition would stop all other partitions.
+// tolerant wraps the client of a consumer group, so that the group tolerates a partition without a leader. With
+// sarama's own client, such a partition would stop all other partitions.
 type tolerant struct{ sarama.Client }
 
 func (t tolerant) RefreshMetadata(topics ...string) error {

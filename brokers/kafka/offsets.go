@@ -10,7 +10,8 @@ import (
 // groupOffsets has the group's committed offsets for a topic, by partition. Partitions without an offset are absent.
 type groupOffsets map[int32]*sarama.OffsetFetchResponseBlock
 
-// inherited reports whether another kind of consumer has committed offsets. This package's commits carry a stamp.
+// inherited reports whether another kind of consumer has committed offsets. This package's commits have a [topicStamp]
+// as their metadata.
 func (o groupOffsets) inherited() bool {
 	for _, block := range o {
 		if !topicStamp(block.Metadata).valid() {

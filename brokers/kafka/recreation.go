@@ -40,10 +40,12 @@ func newStamp(clusterID *string, topic *sarama.TopicMetadata) topicStamp {
 // valid reports whether s has the form of a stamp. Other kinds of consumers commit other metadata, or none.
 func (s topicStamp) valid() bool { return strings.Contains(string(s), "#") }
 
-// rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's
-// offsets with the topic, so partitions without an offset are rewound too if the previous session had another stamp. It
-// returns errRecreated if it has rewound a partition, because a claim that has already started keeps its position until
-// the session ends.
+// rewindRecreated moves partitions to their oldest record if the topic was recreated since they were last read. It
+// compares the current stamp with the stamp in each partition's committed offset. Kafka deletes a topic's offsets with
+// the topic, so for a partition without an offset, it uses the stamp of this member's previous session.
+//
+// It returns errRecreated if it has rewound a partition. That ends the session, which is necessary because sarama keeps
+// its position in a partition that it has already begun to read.
 func (a *assignment) rewindRecreated(
 	session sarama.ConsumerGroupSession, offsets groupOffsets, partitions ...int32,
 ) error {

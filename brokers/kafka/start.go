@@ -21,9 +21,11 @@ var (
 // deliverAll is the start offset with which feed skips no record.
 const deliverAll int64 = 0
 
-// resolveStartOffset handles a claim for which the group has no offset, or an offset that is out of range. sarama then
-// starts at Consumer.Offsets.Initial silently, so this method logs which records are skipped or repeated. It returns
-// the first offset to deliver.
+// resolveStartOffset returns the first offset to deliver from a partition for which the group has no offset, or an
+// offset that is out of range. sarama then starts at Consumer.Offsets.Initial, the newest or the oldest record, without
+// saying so. resolveStartOffset makes that start the group's offset, and logs which records are skipped or repeated.
+//
+// It does neither for a group without an offset whose user has configured OffsetOldest.
 func (a *assignment) resolveStartOffset(
 	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets,
 ) (int64, error) {

@@ -45,6 +45,8 @@ type topicState struct {
 	problem error // why this member cannot read all of its partitions
 }
 
+// fetchState asks the group's coordinator for the topic's state. It also reports, once, a denial of access that
+// logClientError has seen since the previous call.
 func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState, error) {
 	coordinator, err := a.client.Coordinator(a.config.ConsumerGroup) // the one broker that a session needs anyway
 	if err != nil {

@@ -10,6 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
+// An entry reaches its handler in three steps. schedule appends it to Subscription.ready once it is the entry's turn in
+// its ordering key. The subscription's one dispatcher, the goroutine dispatch, takes it from there with next, and sends
+// its message. A goroutine for each message then awaits the outcome (see outcome.go).
+
 // schedule queues an entry for dispatch: at once or, if the entry has failed, after its pause. e may be nil.
 func (s *Subscription) schedule(e *Entry) {
 	switch {

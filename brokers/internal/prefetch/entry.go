@@ -11,7 +11,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
-// Entry is a delivery that is in the window, or is to be added to it.
+// Entry is a delivery that is in the window (the subscription's unfinished messages), or is to be added to it. In the
+// window, it passes through these states:
+//
+//	acked                         waiting, ready, running, settling, finished
+//	nacked and dispatched again   waiting, ready, running, waiting, pausing, ready, ...
+//	nacked and given back         waiting, ready, running, waiting, pausing, settling, finished
+//
+// The end of its source finishes an entry in any state.
 type Entry struct {
 	source   *Source
 	delivery Delivery

@@ -17,6 +17,9 @@ type keys map[string]*keyQueue
 //	no entry is out                         the first entry is released, and begins a line
 //	the inbox has the last released entry   the next entry is released, and joins the line
 //	an entry is nacked                      nothing more is released until no entry is out
+//
+// For example, take the entries A, B and C. A is released, and B follows as soon as the inbox has A. If A now fails,
+// the inbox nacks B too, and nothing more is released. When both wait again, A begins a new line.
 type keyQueue struct {
 	entries  []*Entry         // in the order of arrival
 	released int              // how many entries, from the first, belong to the current line

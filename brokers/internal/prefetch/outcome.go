@@ -8,7 +8,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
-// await waits for the handler's ack or nack.
+// await waits for the handler's ack or nack. After an ack, acked tells the broker, and lets the next message of the
+// ordering key go. A nack takes longer:
+//
+//  1. nacked makes the entry wait until the other dispatched messages of its key are acked or nacked.
+//  2. schedule starts the entry's pause.
+//  3. afterPause dispatches the message again from memory, or gives it back to the broker.
+//  4. If the message was given back, its key waits until the message comes again or is overdue.
 func (s *Subscription) await(e *Entry, msg *message.Message) {
 	select {
 	case <-msg.Acked():
@@ -90,7 +96,7 @@ func (s *Subscription) afterPause(e *Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if e.state != pausing || e.source.stopping { // then Drain gives the message back
+	if e.state != pausing || e.source.stopping { // the source is ending, and Drain gives the message back
 		return
 	}
 
@@ -102,6 +108,7 @@ func (s *Subscription) afterPause(e *Entry) {
 		return
 	}
 
+	// Give the message back. Count it as running meanwhile, so that Drain and Close wait for the call of Nack.
 	e.source.running++
 	s.running.Add(1)
 	defer s.running.Done()

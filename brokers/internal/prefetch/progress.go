@@ -2,6 +2,9 @@ package prefetch
 
 // progress tracks the offset up to which all deliveries of a source are finished. Deliveries are numbered as they
 // arrive, so it does not matter if the broker leaves out offsets (compacted records, control records).
+//
+// For example, take the records 10, 11 and 14. Finishing 11 changes nothing. Finishing 10 then moves the offset to 12,
+// and finishing 14 moves it to 15.
 type progress struct {
 	first   uint64   // number of the oldest delivery that is not finished
 	offsets []offset // one for each delivery from first on

@@ -6,8 +6,9 @@ import "fmt"
 // in a burst causes no warning.
 const failuresOfAStall = 3
 
-// noteFailure counts a failure of an entry's key. It returns an error if the source has filled its part of the window
-// with the messages of stalled keys, which keeps the messages of all other keys out. It does so once per subscription.
+// noteFailure counts a failure of an entry's key, and detects a stall: the source has filled its part of the window
+// with the messages of keys that keep failing, which keeps the messages of all other keys out. It returns an error for
+// the subscription's first stall, and otherwise nil.
 func (s *Subscription) noteFailure(e *Entry) error {
 	q := s.keys[e.key]
 	if q == nil {

@@ -3,6 +3,8 @@ package prefetch
 // window limits the number of unfinished entries of a subscription. Half of it is divided among the sources, so that a
 // slow partition never stops the others. The other half goes to whichever sources have messages. As with Watermill's
 // own subscribers, each source has room for at least one entry, even if the limit is lower than the number of sources.
+//
+// For example, with a limit of 16 and four sources, each source has 2 places of its own, and 8 places are shared.
 type window struct {
 	limit   int
 	sources int
