@@ -85,9 +85,6 @@ func (a *app) exportOlder(ctx context.Context, age time.Duration, bucket, prefix
 	return a.purgeOlder(ctx, age, inbox.WithArchive(store.Write))
 }
 
-// maxFailures is how many objects and folders may be unreadable before a search gives up.
-const maxFailures = 10
-
 func (a *app) archiveSearch(prefix *string) *cobra.Command {
 	var (
 		q        archive.Query
@@ -120,53 +117,7 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 			}
 			defer func() { err = errors.Join(err, store.Close()) }()
 
-			var (
-				found    bool
-				page     []inbox.Entry
-				unread   error // the first error
-				failures int
-			)
-
-			for e, err := range searchInAnyCase(c.Context(), store, q) {
-				if err != nil { // continue, because another object may have the event
-					unread = cmp.Or(unread, err)
-
-					failures++
-					if failures == maxFailures || c.Context().Err() != nil {
-						break
-					}
-
-					continue
-				}
-
-				found = true
-
-				page = append(page, withoutPayload(e))
-				// JSON is printed at once. Table rows are collected first, so that their columns line up.
-				if a.flags.json || len(page) == 200 {
-					if err := a.printList(page); err != nil {
-						return err
-					}
-
-					page = page[:0]
-				}
-			}
-
-			if err := a.printList(page); err != nil {
-				return err
-			}
-
-			switch {
-			case unread != nil:
-				return fmt.Errorf("the result may be incomplete, because some objects could not be read: %w", unread)
-			case found:
-				return nil
-			case *prefix == "":
-				return answerNo(
-					"nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
-			default:
-				return answerNo("nothing in the archive matches")
-			}
+			return a.printArchived(c.Context(), store, q, *prefix)
 		},
 	}
 	c.Flags().StringVar(&q.ID, "id", "", "the event's id")
@@ -176,6 +127,61 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 	c.Flags().StringVar(&to, "to", "", "only events before this time")
 
 	return c
+}
+
+// maxFailures is how many objects and folders may be unreadable before a search gives up.
+const maxFailures = 10
+
+// printArchived prints the archived events that match q. It reports unreadable objects after the events that it has
+// found. prefix is the value of --prefix, and only decides the advice if nothing matches.
+func (a *app) printArchived(ctx context.Context, store *archive.Archive, q archive.Query, prefix string) error {
+	var (
+		found    bool
+		page     []inbox.Entry
+		firstErr error
+		failures int
+	)
+
+	for e, err := range searchInAnyCase(ctx, store, q) {
+		if err != nil { // continue, because another object may have the event
+			firstErr = cmp.Or(firstErr, err)
+
+			failures++
+			if failures == maxFailures || ctx.Err() != nil {
+				break
+			}
+
+			continue
+		}
+
+		found = true
+
+		page = append(page, withoutPayload(e))
+		// JSON is printed at once. Table rows are collected first, so that their columns line up.
+		if a.flags.json || len(page) == rowsPerTable {
+			if err := a.printList(page); err != nil {
+				return err
+			}
+
+			page = page[:0]
+		}
+	}
+
+	if err := a.printList(page); err != nil {
+		return err
+	}
+
+	switch {
+	case firstErr != nil:
+		return fmt.Errorf("the result may be incomplete, because some objects could not be read: %w", firstErr)
+	case found:
+		return nil
+	case prefix == "":
+		return answerNo(
+			"nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
+	default:
+		return answerNo("nothing in the archive matches")
+	}
 }
 
 // searchInAnyCase searches for the id as it was given. If the id is a UUID and nothing is found, it tries the id in

@@ -22,7 +22,7 @@ import (
 func (a *app) bench() *cobra.Command {
 	var (
 		duration time.Duration
-		flight   int
+		inFlight int
 	)
 
 	c := &cobra.Command{
@@ -36,21 +36,22 @@ with an inbox, and duplicates. This puts load on the database. Compare the
 ratios rather than the rates, which depend on what else the machine is doing.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if duration <= 0 || flight < 1 {
+			if duration <= 0 || inFlight < 1 {
 				return usage("--duration and --in-flight must be positive")
 			}
 
-			return a.measure(c.Context(), duration, flight)
+			return a.measure(c.Context(), duration, inFlight)
 		},
 	}
 	duration = 2 * time.Second
 	c.Flags().Var((*durationFlag)(&duration), "duration", "length of each of the nine measurements")
-	c.Flags().IntVar(&flight, "in-flight", 16, "how many events are handled at once")
+	c.Flags().IntVar(&inFlight, "in-flight", 16, "how many events are handled at once")
 
 	return c
 }
 
-func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (err error) {
+// measure creates the tables of the benchmark, measures the contestants, prints their rates, and drops the tables.
+func (a *app) measure(ctx context.Context, duration time.Duration, inFlight int) (err error) {
 	dsn, err := a.dsn()
 	if err != nil {
 		return err
@@ -66,8 +67,8 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 		return err
 	}
 
-	db.SetMaxOpenConns(flight)
-	db.SetMaxIdleConns(flight)
+	db.SetMaxOpenConns(inFlight)
+	db.SetMaxIdleConns(inFlight)
 
 	defer func() { err = errors.Join(err, dropAll(context.WithoutCancel(ctx), db, dsn, table)) }()
 
@@ -80,46 +81,12 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 		return err
 	}
 
-	insert := `INSERT INTO ` + effects + ` (id) VALUES ('x')`
-	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		tx, _ := inbox.TxFromContext(msg.Context())
-		_, err := tx.ExecContext(msg.Context(), insert)
+	contestants := newContestants(db, ib, effects)
 
-		return nil, err
-	})
-	known := uuid.Must(uuid.NewV7()).String()
-	contestants := []contestant{
-		{"without an inbox", func(ctx context.Context) error { return insertWithoutInbox(ctx, db, insert) }},
-		{
-			"with an inbox",
-			func(ctx context.Context) error { return handle(ctx, handler, uuid.Must(uuid.NewV7()).String()) },
-		},
-		{"duplicates", func(ctx context.Context) error { return handle(ctx, handler, known) }},
+	rates, err := a.meanRates(ctx, contestants, duration, inFlight)
+	if err != nil {
+		return err
 	}
-
-	const rounds = 3
-
-	rates := make([]float64, len(contestants))
-	bar := a.progress("measured", int64(rounds*len(contestants)))
-
-	for round := range rounds {
-		for i := range contestants {
-			// Each round starts with another contestant, so that the order favours none of them.
-			c := (i + round) % len(contestants)
-
-			rate, err := contestants[c].rate(ctx, duration, flight)
-			if err != nil {
-				bar.end()
-
-				return err
-			}
-
-			rates[c] += rate / rounds
-			bar.at(int64(round*len(contestants) + i + 1))
-		}
-	}
-
-	bar.end()
 
 	return a.printRates(contestants, rates)
 }
@@ -130,8 +97,61 @@ type contestant struct {
 	do   func(ctx context.Context) error
 }
 
-// rate repeats c.do for the duration, and returns the calls per second. flight is the number of concurrent calls.
-func (c contestant) rate(ctx context.Context, duration time.Duration, flight int) (float64, error) {
+// newContestants returns the three kinds of transaction, whose work is one INSERT into the table effects. The first is
+// the baseline for the ratios.
+func newContestants(db *sql.DB, ib *inbox.Inbox, effects string) []contestant {
+	insert := `INSERT INTO ` + effects + ` (id) VALUES ('x')`
+	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		tx, _ := inbox.TxFromContext(msg.Context())
+		_, err := tx.ExecContext(msg.Context(), insert)
+
+		return nil, err
+	})
+	known := uuid.Must(uuid.NewV7()).String()
+
+	return []contestant{
+		{"without an inbox", func(ctx context.Context) error { return insertWithoutInbox(ctx, db, insert) }},
+		{
+			"with an inbox",
+			func(ctx context.Context) error { return handle(ctx, handler, uuid.Must(uuid.NewV7()).String()) },
+		},
+		{"duplicates", func(ctx context.Context) error { return handle(ctx, handler, known) }},
+	}
+}
+
+// meanRates measures each contestant in three rounds, and returns its mean rate.
+func (a *app) meanRates(
+	ctx context.Context, contestants []contestant, duration time.Duration, inFlight int,
+) ([]float64, error) {
+	const rounds = 3
+
+	rates := make([]float64, len(contestants))
+	bar := a.progress("measured", int64(rounds*len(contestants)))
+
+	for round := range rounds {
+		for i := range contestants {
+			// Each round starts with another contestant, so that the order favours none of them.
+			c := (i + round) % len(contestants)
+
+			rate, err := contestants[c].rate(ctx, duration, inFlight)
+			if err != nil {
+				bar.end()
+
+				return nil, err
+			}
+
+			rates[c] += rate / rounds
+			bar.at(int64(round*len(contestants) + i + 1))
+		}
+	}
+
+	bar.end()
+
+	return rates, nil
+}
+
+// rate repeats c.do for the duration, and returns the calls per second. inFlight is the number of concurrent calls.
+func (c contestant) rate(ctx context.Context, duration time.Duration, inFlight int) (float64, error) {
 	var (
 		all  sync.WaitGroup
 		done atomic.Int64
@@ -141,7 +161,7 @@ func (c contestant) rate(ctx context.Context, duration time.Duration, flight int
 	defer cancel(nil)
 
 	end := time.Now().Add(duration)
-	for range flight {
+	for range inFlight {
 		all.Go(func() {
 			for ctx.Err() == nil && time.Now().Before(end) {
 				if err := c.do(ctx); err != nil {

@@ -61,7 +61,7 @@ func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
 func (a *app) copyTo(ctx context.Context, from, to *inbox.Inbox, all bool) error {
 	var processed, unfinished int64
 
-	bar := a.progress("copied", 0)
+	bar := a.progress("copied", unknownTotal)
 	err := from.CopyProcessed(ctx, to, func(events int64) {
 		processed = events
 		bar.at(events)

@@ -41,7 +41,7 @@ func (a *app) dead() *cobra.Command {
 				found++
 
 				page = append(page, e)
-				if len(page) == 200 {
+				if len(page) == rowsPerTable {
 					if err := a.printDead(ctx, ib, page); err != nil {
 						return err
 					}

@@ -100,7 +100,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return a.decideMatching(c.Context(), ib, d, &f, limit, a.flags.yes)
 			}
 
-			events, err := a.resolveAll(c.Context(), ib, d, f.scope, names)
+			events, err := a.requireEvents(c.Context(), ib, d, f.scope, names)
 			if err != nil {
 				return err
 			}
@@ -126,23 +126,27 @@ func (a *app) selectedNames(c *cobra.Command, args []string, f *filter, all bool
 		return nil, err
 	}
 
-	switch byFlags := all || f.hasSearchFlags(); {
+	byFlags := all || f.hasSearchFlags()
+	// With names, --consumer and --source only qualify the ids. Without names, they select events as other filters do.
+	hasScope := f.consumer != "" || f.source != ""
+
+	switch {
 	case len(args) > 0 && !byFlags:
 		return a.readNames(args)
-	case len(args) == 0 && (byFlags || f.consumer != "" || f.source != ""):
+	case len(args) == 0 && (byFlags || hasScope):
 		return nil, nil
 	default:
 		return nil, usage("select events either by key or id, or with filters or --all")
 	}
 }
 
-// resolveAll looks up the named events. It fails if a name has no match, before anything is changed.
-func (a *app) resolveAll(
+// requireEvents looks up the named events. It fails if a name has no match, before anything is changed.
+func (a *app) requireEvents(
 	ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string,
 ) ([]inbox.Entry, error) {
 	s.unpublished = d.unpublished
 
-	events, missing, err := a.resolve(ctx, ib, s, names)
+	events, missing, err := a.lookUpNames(ctx, ib, s, names)
 	if len(missing) > 0 {
 		return nil, answerNo("%s, so nothing was %s%s", d.describeMissing(missing), d.done, d.hint)
 	}

@@ -13,7 +13,7 @@ import (
 // is true, it only counts the events, and asks for --yes.
 func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
-	total, newest, err := count(f.list(ctx, ib, now), limit)
+	total, newest, err := countEvents(f.list(ctx, ib, now), limit)
 	a.warnOfOtherCase(f)
 
 	switch {
@@ -21,12 +21,8 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 		return err
 	case total == 0:
 		return d.noMatch()
-	case !yes && total == limit:
-		return answerNo("add --yes to %s the oldest %s", d.verb, plural(total, "matching "+d.noun))
-	case !yes && total == 1:
-		return answerNo("1 %s matches: add --yes to %s it", d.noun, d.verb)
 	case !yes:
-		return answerNo("%s match: add --yes to %s them", plural(total, d.noun), d.verb)
+		return d.askForYes(total, limit)
 	}
 
 	var done int64
@@ -61,8 +57,20 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 	return a.printDone(d, done)
 }
 
-// count returns the number of events, and the latest DeadAt among them. If limit is positive, it stops at that number.
-func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
+// askForYes returns the answer that tells the operator how many events --yes would change.
+func (d decision) askForYes(total, limit int64) error {
+	switch total {
+	case limit:
+		return answerNo("add --yes to %s the oldest %s", d.verb, plural(total, "matching "+d.noun))
+	case 1:
+		return answerNo("1 %s matches: add --yes to %s it", d.noun, d.verb)
+	default:
+		return answerNo("%s match: add --yes to %s them", plural(total, d.noun), d.verb)
+	}
+}
+
+// countEvents returns the number of events, and the latest DeadAt among them. If limit is positive, it stops at that number.
+func countEvents(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
 	for e, err := range events {
 		if err != nil {
 			return 0, newest, err
@@ -81,8 +89,9 @@ func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest t
 	return n, newest, nil
 }
 
-// inBatches calls apply for batches of events, up to total events in all. total and newest are the results of [count].
-// An event that became a dead letter after newest is skipped: it was not counted, or was requeued and has failed again.
+// inBatches calls apply for batches of events, up to total events in all. total and newest are the results of
+// countEvents. An event that became a dead letter after newest is skipped: it was not counted, or was requeued and has
+// failed again.
 func inBatches(
 	events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error,
 ) error {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -31,22 +32,7 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 				return err
 			}
 
-			findings, failure := ib.Check(c.Context())
-
-			// A database role that lacks privileges may be unable to read the version of the tables. So check the
-			// version, and then the consumers' health, only if no privilege is missing.
-			if !slices.ContainsFunc(findings, func(f inbox.Finding) bool { return f.Name == "privileges" }) {
-				if err := checkMigrated(c.Context(), ib, a.flags.table); err != nil {
-					failure = err
-				}
-
-				if failure == nil {
-					var health inbox.Health
-
-					health, failure = ib.Health(c.Context(), defaultTolerance)
-					findings = append(findings, healthFindings(health)...)
-				}
-			}
+			findings, failure := a.diagnose(c.Context(), ib)
 
 			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool {
 				return slices.Contains(ignored, f.Name)
@@ -73,6 +59,30 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 	c.Flags().StringSliceVar(&ignored, "ignore", nil, "leave out the findings with these `names`")
 
 	return c
+}
+
+// diagnose returns the findings of Inbox.Check, followed by the findings about the consumers' health. If a step fails,
+// it returns the findings so far together with the error.
+func (a *app) diagnose(ctx context.Context, ib *inbox.Inbox) ([]inbox.Finding, error) {
+	findings, checkErr := ib.Check(ctx)
+
+	// A database role that lacks privileges may be unable to read the version of the tables. So check the version, and
+	// then the consumers' health, only if no privilege is missing.
+	if slices.ContainsFunc(findings, func(f inbox.Finding) bool { return f.Name == "privileges" }) {
+		return findings, checkErr
+	}
+
+	if err := checkMigrated(ctx, ib, a.flags.table); err != nil {
+		return findings, err
+	}
+
+	if checkErr != nil {
+		return findings, checkErr
+	}
+
+	health, err := ib.Health(ctx, defaultTolerance)
+
+	return append(findings, healthFindings(health)...), err
 }
 
 // finding is the JSON form of a finding. Fields are never removed or renamed.

@@ -14,8 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// editor is one run of inbox edit.
-type editor struct {
+// editRun is one run of inbox edit.
+type editRun struct {
 	*app
 
 	scope
@@ -25,7 +25,7 @@ type editor struct {
 }
 
 func (a *app) edit() *cobra.Command {
-	ed := editor{app: a, scope: scope{states: []inbox.State{inbox.StateDead}}}
+	ed := editRun{app: a, scope: scope{states: []inbox.State{inbox.StateDead}}}
 
 	c := &cobra.Command{
 		Use:   "edit KEY|EVENT-ID",
@@ -75,29 +75,20 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 }
 
 // isInteractive reports whether the payload opens in the user's editor, because neither --replace nor --file was given.
-func (ed editor) isInteractive() bool { return ed.old == "" && ed.file == "" }
+func (ed editRun) isInteractive() bool { return ed.old == "" && ed.file == "" }
 
-func (ed editor) run(ctx context.Context, name string) error {
+// run reads the dead letter, takes its new payload from --file, the user's editor or --replace, and requeues it.
+func (ed editRun) run(ctx context.Context, name string) error {
 	ib, err := ed.open(ctx)
 	if err != nil {
 		return err
 	}
 
-	found, _, err := ed.resolve(ctx, ib, ed.scope, []string{name})
-	if err == nil {
-		found, err = entriesByKey(ctx, ib, keysOf(found)...)
-	}
-
-	switch {
-	case err != nil:
+	e, err := ed.findDeadLetter(ctx, ib, name)
+	if err != nil {
 		return err
-	case len(found) == 0:
-		return answerNo("no dead letter has the key or id %q", name)
-	case found[0].Message == nil:
-		return answerNo("%q has no readable message", name)
 	}
 
-	e := found[0]
 	requeue := func(payload []byte) error { return ed.requeueEdited(ctx, ib, e, payload) }
 
 	switch {
@@ -119,7 +110,27 @@ func (ed editor) run(ctx context.Context, name string) error {
 	}
 }
 
-func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Entry, payload []byte) error {
+// findDeadLetter returns the dead letter with this key or event id, including its message.
+func (ed editRun) findDeadLetter(ctx context.Context, ib *inbox.Inbox, name string) (inbox.Entry, error) {
+	found, _, err := ed.lookUpNames(ctx, ib, ed.scope, []string{name})
+	if err == nil {
+		found, err = entriesByKey(ctx, ib, keysOf(found)...) // lookUpNames reads no payloads
+	}
+
+	switch {
+	case err != nil:
+		return inbox.Entry{}, err
+	case len(found) == 0:
+		return inbox.Entry{}, answerNo("no dead letter has the key or id %q", name)
+	case found[0].Message == nil:
+		return inbox.Entry{}, answerNo("%q has no readable message", name)
+	default:
+		return found[0], nil
+	}
+}
+
+// requeueEdited checks the new payload, and requeues the dead letter with it.
+func (ed editRun) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Entry, payload []byte) error {
 	if bytes.Equal(payload, e.Message.Payload) {
 		return errUnchanged
 	}

@@ -40,7 +40,8 @@ type entry struct {
 	Unpublished *time.Time        `json:"unpublished_since,omitempty"`
 }
 
-func entryOf(e inbox.Entry, payload bool) entry {
+// entryOf returns the JSON form of an entry, without its payloads and metadata.
+func entryOf(e inbox.Entry) entry {
 	j := entry{
 		Key:         e.Key.String(),
 		Consumer:    e.Event.Consumer,
@@ -69,16 +70,24 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		Edits:       convertAll(e.Edits, attributionOf),
 	}
 
-	if payload && e.Original != nil {
+	if e.Message != nil {
+		j.MessageUUID = e.Message.UUID
+	}
+
+	return j
+}
+
+// entryWithPayloadsOf returns the JSON form of an entry, including its payloads and metadata.
+func entryWithPayloadsOf(e inbox.Entry) entry {
+	j := entryOf(e)
+
+	if e.Original != nil {
 		j.Original = e.Original.Payload
 	}
 
 	if e.Message != nil {
-		j.MessageUUID = e.Message.UUID
-		if payload {
-			j.Metadata = e.Message.Metadata
-			j.Payload = e.Message.Payload
-		}
+		j.Metadata = e.Message.Metadata
+		j.Payload = e.Message.Payload
 	}
 
 	return j

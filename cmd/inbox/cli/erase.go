@@ -24,7 +24,9 @@ recent errors in heartbeats are not changed.
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			names, err := a.selectedNames(c, args, &filter{scope: s}, false)
+			const all = false // inbox erase has no --all
+
+			names, err := a.selectedNames(c, args, &filter{scope: s}, all)
 			if err != nil {
 				return err
 			}
@@ -34,7 +36,7 @@ recent errors in heartbeats are not changed.
 				return err
 			}
 
-			events, err := a.resolveAll(c.Context(), ib, erased, s, names)
+			events, err := a.requireEvents(c.Context(), ib, erased, s, names)
 			if err != nil {
 				return err
 			}

@@ -28,24 +28,24 @@ type usageError struct{ error }
 
 func usage(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// no is a negative answer, as opposed to a failure.
-type no struct{ error }
+// negativeAnswer marks the error of a command that has worked, but whose answer is no. Its exit code is exitNo.
+type negativeAnswer struct{ error }
 
-func answerNo(format string, args ...any) error { return no{fmt.Errorf(format, args...)} }
+func answerNo(format string, args ...any) error { return negativeAnswer{fmt.Errorf(format, args...)} }
 
 // partlyDone marks an error that says what is left to do. It is shown even if the user has interrupted the command.
 type partlyDone struct{ error }
 
 // classify returns the exit code for a command's result, and the error that the user sees.
 func (a *app) classify(ctx context.Context, command string, err error) (code int, shown error) {
-	var ofFile *fs.PathError // tells a closed output pipe from a broken database connection
+	var fileErr *fs.PathError // tells a closed output pipe from a broken database connection
 
 	switch {
 	case err == nil:
 		return exitOK, nil
-	case errors.As(err, &ofFile) && errors.Is(ofFile, syscall.EPIPE):
+	case errors.As(err, &fileErr) && errors.Is(fileErr, syscall.EPIPE):
 		return exitNo, errors.New("the output pipe was closed")
-	case errors.As(err, new(no)):
+	case errors.As(err, new(negativeAnswer)):
 		return exitNo, err
 	case ctx.Err() != nil:
 		// An interruption can surface as any database error, so replace that error, unless it says what is left to do.

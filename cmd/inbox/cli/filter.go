@@ -75,11 +75,21 @@ func (f *filter) hasSearchFlags() bool {
 	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
 }
 
+// matchesInAnyCase reports whether an event passes the flags, with --error compared in any case. It does not check
+// --payload, which candidates has already applied.
 func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
-	return f.contains(e) && (e.Blocking || !f.blocking) &&
-		(f.errorText == "" || strings.Contains(strings.ToLower(e.LastError), strings.ToLower(f.errorText))) &&
-		(f.olderThan == 0 || now.Sub(e.DeadAt) > f.olderThan) &&
-		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
+	switch {
+	case !f.contains(e):
+		return false
+	case f.blocking && !e.Blocking:
+		return false
+	case f.errorText != "" && !strings.Contains(strings.ToLower(e.LastError), strings.ToLower(f.errorText)):
+		return false
+	}
+
+	deadFor := now.Sub(e.DeadAt)
+
+	return (f.olderThan == 0 || deadFor > f.olderThan) && (f.newerThan == 0 || deadFor < f.newerThan)
 }
 
 // list iterates over the events that match at the time now, oldest first and without their messages.

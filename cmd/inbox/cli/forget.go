@@ -7,14 +7,14 @@ import (
 )
 
 func (a *app) forget() *cobra.Command {
-	var w eventFlags
+	var flags eventFlags
 
 	c := &cobra.Command{
 		Use:   "forget EVENT-ID --consumer NAME --source NAME",
 		Short: "Forget an event, so that its next delivery is handled again",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			ev, err := w.event(args[0])
+			ev, err := flags.event(args[0])
 			if err != nil {
 				return err
 			}
@@ -40,7 +40,9 @@ func (a *app) forget() *cobra.Command {
 			case err != nil:
 				return err
 			case len(found) == 0:
-				return answerNo("%s", notFound(args[0], w, false, nil))
+				const scanned = false // inbox forget has no --scan
+
+				return answerNo("%s", notFound(args[0], flags, scanned, nil))
 			// Forgetting the event would also delete its stored message.
 			case found[0].Message != nil:
 				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, "+
@@ -58,7 +60,7 @@ func (a *app) forget() *cobra.Command {
 			return a.printResult(map[string]int64{"forgotten": 1}, "forgotten")
 		},
 	}
-	w.addTo(c)
+	flags.addTo(c)
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, "confirm the deletion")
 
 	return c

@@ -21,7 +21,12 @@ func findIDColumn(header []string, name string) (int, error) {
 	}
 
 	i := slices.IndexFunc(header, isID)
-	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || (name == "" && mayBeRowID(header, i))) {
+	if i < 0 {
+		return -1, nil
+	}
+
+	hasSecondMatch := slices.ContainsFunc(header[i+1:], isID)
+	if hasSecondMatch || (name == "" && mayBeRowID(header, i)) {
 		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column; "+
 			"that imports all rows, unless you select the consumer's finished events with --where COLUMN=VALUE", header)
 	}

@@ -41,7 +41,9 @@ func (r *idReader) read(file io.Reader) error {
 	}
 
 	if start := jsonStart.FindSubmatch(head); start != nil {
-		return r.readJSON(text, len(start[1]) > 0)
+		isArray := len(start[1]) > 0
+
+		return r.readJSON(text, isArray)
 	}
 
 	lines := strings.Split(string(head), "\n")
@@ -76,7 +78,7 @@ func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 
 // findHeader looks for the line that names the id column, and sets r.header and r.column from it. It returns the line's
 // number, counted from 1, and its delimiter. The number is 0 for a plain list, which has no header.
-func (r *idReader) findHeader(lines []string) (int, rune, error) {
+func (r *idReader) findHeader(lines []string) (headerLine int, delimiter rune, err error) {
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
 
@@ -89,7 +91,7 @@ func (r *idReader) findHeader(lines []string) (int, rune, error) {
 			r.header = cells
 			r.column = column
 
-			return n + 1, delimiter, r.skipTitles(lines[:n])
+			return n + 1, delimiter, r.countTitles(lines[:n])
 		}
 	}
 
@@ -108,16 +110,17 @@ func splitHeader(line string) (cells []string, delimiter rune) {
 	return convertAll(cells, strings.TrimSpace), delimiter
 }
 
-// skipTitles counts the lines of text above the header. It refuses a line with a single word in the id column, because
+// countTitles counts the lines of text above the header. It refuses a line with a single word in the id column, because
 // that word may be an id.
-func (r *idReader) skipTitles(lines []string) error {
+func (r *idReader) countTitles(lines []string) error {
 	for n, line := range lines {
-		if frame.MatchString(strings.Trim(strings.TrimSpace(line), `,;"`)) {
+		if fillerLine.MatchString(strings.Trim(strings.TrimSpace(line), `,;"`)) {
 			continue
 		}
 
 		cells, _ := splitHeader(line)
-		if len(cells) > 0 && len(strings.Fields(cells[min(r.column, len(cells)-1)])) == 1 {
+		idColumnOrLast := min(r.column, len(cells)-1)
+		if len(cells) > 0 && len(strings.Fields(cells[idColumnOrLast])) == 1 {
 			return fmt.Errorf("line %d may have an id, but the header is in line %d: make the header the first line",
 				n+1, len(lines)+1)
 		}
@@ -128,8 +131,8 @@ func (r *idReader) skipTitles(lines []string) error {
 	return nil
 }
 
-// frame matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
-var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
+// fillerLine matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
+var fillerLine = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
 	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
 func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
@@ -145,7 +148,7 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 			return fmt.Errorf("line %d: %w", headerLine+malformed.StartLine, malformed.Err)
 		case err != nil:
 			return err
-		case frame.MatchString(strings.Join(cells, "")):
+		case fillerLine.MatchString(strings.Join(cells, "")):
 			continue
 		}
 
@@ -200,8 +203,11 @@ func (r *idReader) checkRow(cells []string) error {
 		return fmt.Errorf("the row has %d cells, but the header has %d", len(cells), len(r.header))
 	}
 
-	switch id := cells[r.column]; {
-	case (id != "" && slices.Contains(r.header, id)) || idColumn.MatchString(bridge.FoldName(id)):
+	id := cells[r.column]
+	isColumnName := (id != "" && slices.Contains(r.header, id)) || idColumn.MatchString(bridge.FoldName(id))
+
+	switch {
+	case isColumnName:
 		return errors.New("this is a new header: split the file here")
 	case decoration.MatchString(id):
 		return fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))

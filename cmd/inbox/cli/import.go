@@ -46,15 +46,18 @@ service has recorded, and a mismatch imports nothing. A service with
 WithEventTime must call Inbox.Import instead.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			hasFile := len(args) == 1
+			hasQuery := im.query != ""
+
 			switch {
 			case im.consumer == "" || !c.Flags().Changed("source"):
 				return usage(
 					"--consumer and --source are required; by default they are the handler's name and its topic")
-			case (len(args) == 0) == (im.query == ""):
+			case hasFile == hasQuery:
 				return usage("give either a file or --query")
-			case im.query != "" && (im.rows.column != "" || len(im.rows.where)+len(im.rows.ignore) > 0):
+			case hasQuery && (im.rows.column != "" || len(im.rows.where)+len(im.rows.ignore) > 0):
 				return usage("--column, --where and --ignore are for files; --query must return one column")
-			case len(args) == 1:
+			case hasFile:
 				im.file = args[0]
 			}
 
@@ -94,14 +97,15 @@ func (im importer) run(ctx context.Context) error {
 		_ = os.Remove(spool.Name())
 	}()
 
-	in, err := im.collect(ctx, spool)
+	result, err := im.fillSpool(ctx, spool)
 
 	switch {
 	case err != nil:
 		return err
-	case in.Read == 0 && in.Skipped > 0:
-		return answerNo("none of the %d rows matches --where; they have values such as %q", in.Skipped, im.rows.values)
-	case in.Read == 0:
+	case result.Read == 0 && result.Skipped > 0:
+		return answerNo("none of the %d rows matches --where; they have values such as %q",
+			result.Skipped, im.rows.values)
+	case result.Read == 0:
 		return answerNo("the input has no ids")
 	case im.rows.similar != "":
 		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n",
@@ -112,19 +116,19 @@ func (im importer) run(ctx context.Context) error {
 		fmt.Fprintf(im.err, "warning: ignoring the columns %q\n", im.rows.unnamed)
 	}
 
-	in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read))
+	result.First, err = im.check(ctx, ib, im.readSpool(spool, "compared", result.Read))
 	if err != nil {
 		return err
 	}
 
 	if !im.dryRun {
-		in.Imported, err = ib.Import(ctx, im.events(spool, "imported", in.Read))
+		result.Imported, err = ib.Import(ctx, im.readSpool(spool, "imported", result.Read))
 		if err != nil {
-			return partlyDone{fmt.Errorf("stopped after %d new ids; run the command again: %w", in.Imported, err)}
+			return partlyDone{fmt.Errorf("stopped after %d new ids; run the command again: %w", result.Imported, err)}
 		}
 	}
 
-	return im.report(in)
+	return im.report(result)
 }
 
 // importResult is the command's output. Only a dry run has the column and the first ids.

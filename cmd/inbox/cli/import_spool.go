@@ -18,10 +18,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// collect checks the ids, and writes one per line.
-func (im importer) collect(ctx context.Context, spool io.Writer) (in importResult, err error) {
+// fillSpool checks the ids, and writes one per line.
+func (im importer) fillSpool(ctx context.Context, spool io.Writer) (result importResult, err error) {
 	lines := bufio.NewWriter(spool)
-	bar := im.progress("checked", 0)
+	bar := im.progress("checked", unknownTotal)
 	defer bar.end()
 
 	add := func(id string) error {
@@ -29,8 +29,8 @@ func (im importer) collect(ctx context.Context, spool io.Writer) (in importResul
 			return err
 		}
 
-		in.Read++
-		bar.at(in.Read)
+		result.Read++
+		bar.at(result.Read)
 
 		_, err := fmt.Fprintln(lines, id)
 
@@ -40,19 +40,19 @@ func (im importer) collect(ctx context.Context, spool io.Writer) (in importResul
 	if im.query != "" {
 		err = queryIDs(ctx, im.db, im.query, add) // im.open has set im.db
 	} else {
-		in.Column, err = im.readFile(add)
+		result.Column, err = im.readFile(add)
 		if err != nil {
 			err = usageError{err}
 		}
 	}
 
 	if err != nil {
-		return in, err
+		return result, err
 	}
 
-	in.Skipped = im.rows.skipped
+	result.Skipped = im.rows.skipped
 
-	return in, lines.Flush()
+	return result, lines.Flush()
 }
 
 // checkID refuses values that no delivery would have as its id.
@@ -109,8 +109,8 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 	return r.header[r.column], nil
 }
 
-// events reads the spool from its beginning, and shows the progress.
-func (im importer) events(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
+// readSpool reads the spool from its beginning, and shows the progress.
+func (im importer) readSpool(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
 	return func(yield func(inbox.Event, error) bool) {
 		bar := im.progress(doing, total)
 		defer bar.end()

@@ -27,7 +27,8 @@ type rowFilter struct {
 // selects reports whether to import a row.
 func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool, error) {
 	cells = append(cells, make([]string, max(0, len(header)-len(cells)))...)
-	decided := []int{idIndex} // the index of the id column, followed by the indexes of the columns that --where names
+
+	var tested []int // the indexes of the columns that --where names
 
 	for _, condition := range f.where {
 		name, wanted, found := strings.Cut(condition, "=")
@@ -39,7 +40,7 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 			return false, fmt.Errorf("--where %q: want COLUMN=VALUE", condition)
 		case i < 0:
 			return false, fmt.Errorf("--where: the file has no header with the column %q", name)
-		case slices.Contains(decided[1:], i):
+		case slices.Contains(tested, i):
 			return false, fmt.Errorf("--where names the column %q twice: run the import once for each value", name)
 		case cells[i] != wanted:
 			f.skip(cells[i], wanted)
@@ -47,10 +48,10 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 			return false, nil
 		}
 
-		decided = append(decided, i)
+		tested = append(tested, i)
 	}
 
-	err := f.checkOtherColumns(header, decided, cells)
+	err := f.checkOtherColumns(header, idIndex, tested, cells)
 
 	return err == nil, err
 }
@@ -83,10 +84,10 @@ var (
 // checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with
 // --column or --where. An accepted column that no flag names goes into f.unnamed, for a warning.
 //
-// decided has the index of the id column, followed by the indexes of the columns that --where names. The error quotes
-// no cells, because a column may hold payloads.
-func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
-	var others []string
+// tested has the indexes of the columns that --where names. The error quotes no cells, because a column may hold
+// payloads.
+func (f *rowFilter) checkOtherColumns(header []string, idIndex int, tested []int, cells []string) error {
+	var undecided []string
 
 	operatorHasDecided := f.column != "" || len(f.where) > 0
 
@@ -96,22 +97,22 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 
 		switch {
 		// A column needs no decision if a flag covers it, if it holds the ids, or if it is unnamed and empty.
-		case ignored || slices.Contains(decided, i) || (name == "" && cells[i] == ""):
+		case ignored || slices.Contains(tested, i) || i == idIndex || (name == "" && cells[i] == ""):
 		case !operatorHasDecided && !isPlainTime(name, cells[i]):
-			others = append(others, label)
+			undecided = append(undecided, label)
 		case !slices.Contains(f.unnamed, label):
 			f.unnamed = append(f.unnamed, label)
 		}
 	}
 
-	if others == nil {
+	if undecided == nil {
 		return nil
 	}
 
 	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, "+
 		"which would be skipped for ever. Export only the ids of finished events, "+
 		"or select rows with --where COLUMN=VALUE, or import all rows with --column %q or --ignore COLUMN",
-		others, header[decided[0]])
+		undecided, header[idIndex])
 }
 
 // isPlainTime reports whether a cell holds a real date in a column such as processed_at, so that it cannot mark an

@@ -11,9 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
+// lookUpNames returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
 // For an ambiguous id it lists the candidates and fails.
-func (a *app) resolve(
+func (a *app) lookUpNames(
 	ctx context.Context, ib *inbox.Inbox, s scope, names []string,
 ) (events []inbox.Entry, missing []string, err error) {
 	candidates, err := s.findCandidates(ctx, ib, names)
@@ -73,10 +73,22 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 		return candidates, nil
 	}
 
+	if err := s.addFromListings(ctx, ib, unindexed, candidates); err != nil {
+		return nil, err
+	}
+
+	return candidates, nil
+}
+
+// addFromListings reads all events in the scope's states, and adds an event to the candidates of each name that is its
+// id. unindexed maps an id as the table may store it to the names that the user has given for it.
+func (s *scope) addFromListings(
+	ctx context.Context, ib *inbox.Inbox, unindexed map[string][]string, candidates map[string][]inbox.Entry,
+) error {
 	for _, listing := range s.listings() {
 		for e, err := range ib.Entries(ctx, listing) {
 			if err != nil {
-				return nil, err
+				return err
 			}
 
 			for _, name := range unindexed[e.Event.ID] {
@@ -87,7 +99,7 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 		}
 	}
 
-	return candidates, nil
+	return nil
 }
 
 // lookUpKey finds the event whose key is name, or is computed from name and the scope's consumer and source.

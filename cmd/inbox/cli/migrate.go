@@ -21,7 +21,7 @@ your service's options.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.creates = !dryRun
 
-			ib, err := a.connect(c.Context(), a.options(c, tables)...)
+			ib, err := a.connect(c.Context(), a.tableOptions(c, tables)...)
 			if err != nil {
 				return err
 			}

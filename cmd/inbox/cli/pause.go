@@ -38,7 +38,7 @@ A consumer that runs under the middleware alone cannot be paused.`,
 
 			err = ib.PauseAs(ctx, a.attribution(), consumer)
 			if errors.Is(err, inbox.ErrNotPausable) {
-				return no{err}
+				return negativeAnswer{err}
 			}
 			if err != nil {
 				return err

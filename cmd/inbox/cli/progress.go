@@ -9,10 +9,13 @@ import (
 type progress struct {
 	app   *app
 	what  string
-	total int64 // 0 if it is unknown
+	total int64 // or unknownTotal
 	began time.Time
 	shown time.Time
 }
+
+// unknownTotal is the total of work whose size is not known in advance.
+const unknownTotal = 0
 
 func (a *app) progress(what string, total int64) *progress {
 	return &progress{app: a, what: what, total: total, began: time.Now()}

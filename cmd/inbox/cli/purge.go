@@ -38,7 +38,9 @@ in batches, so you can interrupt it at any time.`,
 			}
 
 			if c.Flags().Changed("archive") { // an empty URL is an error, not a purge without an archive
-				return a.exportOlder(c.Context(), age, bucket, "")
+				const noPrefix = ""
+
+				return a.exportOlder(c.Context(), age, bucket, noPrefix)
 			}
 
 			return a.purgeOlder(c.Context(), age)
@@ -56,7 +58,7 @@ func (a *app) addPurgeFlags(c *cobra.Command, age *time.Duration) {
 }
 
 func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.Option) error {
-	bar := a.progress("purged", 0)
+	bar := a.progress("purged", unknownTotal)
 
 	ib, err := a.open(ctx, append(opts, inbox.WithHooks(inbox.Hooks{Purging: bar.show}))...)
 	if err != nil {

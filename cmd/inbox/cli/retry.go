@@ -50,7 +50,7 @@ message runs at once.
 
 			f.states = []inbox.State{inbox.StateUnprocessed, inbox.StateDead}
 
-			events, missing, err := a.resolve(c.Context(), ib, f.scope, names)
+			events, missing, err := a.lookUpNames(c.Context(), ib, f.scope, names)
 
 			switch {
 			case err != nil:

@@ -37,7 +37,7 @@ func (a *app) schema() *cobra.Command {
 			}
 
 			if format != "" || dir != "" {
-				versions, err := inbox.SchemaVersions(d, a.options(c, tables)...)
+				versions, err := inbox.SchemaVersions(d, a.tableOptions(c, tables)...)
 				if err != nil {
 					return usageError{err}
 				}
@@ -45,7 +45,7 @@ func (a *app) schema() *cobra.Command {
 				return a.writeMigrationFiles(format, dir, versions)
 			}
 
-			ddl, err := inbox.Schema(d, a.options(c, tables)...)
+			ddl, err := inbox.Schema(d, a.tableOptions(c, tables)...)
 			if err != nil {
 				return usageError{err}
 			}

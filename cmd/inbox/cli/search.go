@@ -57,7 +57,7 @@ Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`
 }
 
 func matchObject(m inbox.Match) any {
-	object := entryOf(m.Entry, false)
+	object := entryOf(m.Entry)
 	object.FoundIn = string(m.Part)
 
 	return object

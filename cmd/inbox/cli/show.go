@@ -18,7 +18,7 @@ import (
 
 func (a *app) show() *cobra.Command {
 	var (
-		w                  eventFlags
+		flags              eventFlags
 		scan, payload, raw bool
 	)
 
@@ -37,7 +37,7 @@ three seconds, or completely with --scan.`,
 				return usage("--raw writes unescaped bytes: redirect the output, and omit --json")
 			}
 
-			ev, err := w.event(args[0])
+			ev, err := flags.event(args[0])
 			if err != nil {
 				return err
 			}
@@ -48,25 +48,29 @@ three seconds, or completely with --scan.`,
 			}
 
 			entries, err := find(c.Context(), ib, ev, scan)
-			if pasted := trimPasted(ev.ID); err == nil && len(entries) == 0 && pasted != ev.ID && pasted != "" {
-				ev.ID = pasted
+
+			// Spaces may belong to an id, so they are removed only if the id as given is not on record.
+			trimmed := trimPasted(ev.ID)
+			if err == nil && len(entries) == 0 && trimmed != ev.ID && trimmed != "" {
+				ev.ID = trimmed
 				entries, err = find(c.Context(), ib, ev, scan)
 			}
 
-			if err != nil && !errors.As(err, new(no)) {
+			timedOut := errors.As(err, new(negativeAnswer)) // the only negative answer that find gives
+			if err != nil && !timedOut {
 				return err
 			}
 
 			reports := describeUnrecorded(c.Context(), ib, ev, entries)
-			if err == nil && len(entries) == 0 {
-				return answerNo("%s", notFound(args[0], w, scan, reports))
+			if !timedOut && len(entries) == 0 {
+				return answerNo("%s", notFound(args[0], flags, scan, reports))
 			}
 
 			for _, report := range reports {
 				fmt.Fprintln(a.err, "note:", bridge.Escape(report))
 			}
 
-			if err != nil { // the search has timed out
+			if timedOut {
 				return err
 			}
 
@@ -77,7 +81,7 @@ three seconds, or completely with --scan.`,
 			return a.printEntries(entries, payload)
 		},
 	}
-	w.addTo(c)
+	flags.addTo(c)
 	c.Flags().BoolVar(&scan, "scan", false, "search the whole table for the id")
 	c.Flags().BoolVar(&payload, "payload", false, "also show the message's metadata and payload")
 	c.Flags().BoolVar(&raw, "raw", false, "write only the payload's exact bytes, to a file or pipe")
@@ -92,8 +96,6 @@ const scanTimeout = 3 * time.Second
 // that finds nothing and the consumer or the source is missing, it searches the table for the id, up to scanTimeout.
 // With scan, it ignores the consumer and the source, and searches without a time limit.
 func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]inbox.Entry, error) {
-	const most = 100
-
 	var keys []inbox.Key
 	if key, ok := parseKey(trimPasted(ev.ID)); ok {
 		keys = append(keys, key)
@@ -113,6 +115,14 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		return entries, err
 	}
 
+	return searchTable(ctx, ib, ev, scan)
+}
+
+// searchTable returns up to 100 entries with the event's id. Without scan, it keeps to the consumer and the source that
+// ev has, and gives a negative answer after scanTimeout.
+func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]inbox.Entry, error) {
+	const most = 100
+
 	search := ctx
 	within := scope{}
 
@@ -125,7 +135,7 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		within = scope{consumer: ev.Consumer, source: ev.Source}
 	}
 
-	entries, err = collect(ib.Entries(search, inbox.Filter{EventID: ev.ID, Limit: most, Brief: true}))
+	entries, err := collect(ib.Entries(search, inbox.Filter{EventID: ev.ID, Limit: most, Brief: true}))
 
 	switch {
 	case err != nil && errors.Is(search.Err(), context.DeadlineExceeded):
@@ -170,15 +180,15 @@ func describeUnrecorded(
 	return reports
 }
 
-func notFound(id string, w eventFlags, scan bool, reports []string) string {
+func notFound(id string, flags eventFlags, scan bool, reports []string) string {
 	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, " +
 		"was skipped, or was deleted after the retention period"
 
-	if len(reports) > 0 || scan || (w.consumer == "" && w.source == "") {
+	if len(reports) > 0 || scan || (flags.consumer == "" && flags.source == "") {
 		return fmt.Sprintf("%q is not on record: %s", id, cmp.Or(strings.Join(reports, "; "), causes))
 	}
 
 	return fmt.Sprintf("event %q of consumer %q and source %q is not on record: %s; "+
 		"inbox show --scan searches all consumers and sources",
-		id, w.consumer, w.source, causes)
+		id, flags.consumer, flags.source, causes)
 }

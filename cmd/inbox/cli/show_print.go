@@ -11,10 +11,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-func (a *app) printEntries(entries []inbox.Entry, payload bool) error {
+// printEntries prints the result of inbox show, as text or as JSON.
+func (a *app) printEntries(entries []inbox.Entry, withPayloads bool) error {
+	objectOf := entryOf
+	if withPayloads {
+		objectOf = entryWithPayloadsOf
+	}
+
 	for i, e := range entries {
 		if a.flags.json {
-			if err := a.printJSON(entryOf(e, payload)); err != nil {
+			if err := a.printJSON(objectOf(e)); err != nil {
 				return err
 			}
 
@@ -25,7 +31,7 @@ func (a *app) printEntries(entries []inbox.Entry, payload bool) error {
 			fmt.Fprintln(a.out)
 		}
 
-		if err := a.printEntry(e, payload); err != nil {
+		if err := a.printEntry(e, withPayloads); err != nil {
 			return err
 		}
 	}
@@ -35,72 +41,106 @@ func (a *app) printEntries(entries []inbox.Entry, payload bool) error {
 
 const timeLayout = "2006-01-02 15:04:05.000 UTC"
 
-func (a *app) printEntry(e inbox.Entry, payload bool) error {
+func (a *app) printEntry(e inbox.Entry, withPayloads bool) error {
 	var b strings.Builder
 
-	field := func(name, value string) {
-		if value != "" {
-			fmt.Fprintf(&b, "%-13s %s\n", name, bridge.Escape(value))
-		}
-	}
-	when := func(name string, t time.Time) {
-		if !t.IsZero() {
-			field(name, t.UTC().Format(timeLayout)+", "+ago(t))
-		}
+	w := fieldWriter{&b}
+	w.identity(e)
+	w.timeline(e)
+	w.attempts(e)
+	w.contents(e, withPayloads)
+	writeHistory(&b, e.History)
+
+	if withPayloads && e.Original != nil {
+		fmt.Fprintf(&b, "\noriginal payload\n%s\n", e.Original.Payload)
 	}
 
-	field("event", e.Event.ID)
-	field("consumer", e.Event.Consumer)
-	field("source", e.Event.Source)
-	field("type", e.Event.Type)
-	field("key", e.Key.String())
-	field("state", describeState(e))
-	when("created", e.Key.Time())
-	when("received", e.ReceivedAt)
+	if withPayloads && e.Message != nil {
+		fmt.Fprintf(&b, "\npayload\n%s\n", e.Message.Payload)
+	}
+
+	return a.print(bridge.EscapeLines(b.String()))
+}
+
+// fieldWriter writes the fields of an entry, one per line. It leaves out empty values and zero times.
+type fieldWriter struct{ b *strings.Builder }
+
+func (w fieldWriter) field(name, value string) {
+	if value != "" {
+		fmt.Fprintf(w.b, "%-13s %s\n", name, bridge.Escape(value))
+	}
+}
+
+func (w fieldWriter) time(name string, t time.Time) {
+	if !t.IsZero() {
+		w.field(name, t.UTC().Format(timeLayout)+", "+ago(t))
+	}
+}
+
+// identity writes which event this is, and its state.
+func (w fieldWriter) identity(e inbox.Entry) {
+	w.field("event", e.Event.ID)
+	w.field("consumer", e.Event.Consumer)
+	w.field("source", e.Event.Source)
+	w.field("type", e.Event.Type)
+	w.field("key", e.Key.String())
+	w.field("state", describeState(e))
+}
+
+// timeline writes when the event arrived, and when it was edited, processed, given up or dead-lettered.
+func (w fieldWriter) timeline(e inbox.Entry) {
+	w.time("created", e.Key.Time())
+	w.time("received", e.ReceivedAt)
 
 	for _, edit := range e.Edits {
-		when("edited", edit.At)
-		field("  by", edit.By)
-		field("  reason", edit.Reason)
+		w.time("edited", edit.At)
+		w.field("  by", edit.By)
+		w.field("  reason", edit.Reason)
 	}
 
 	wasHandled := e.Resolution == nil || e.Resolution.Handled
 	if wasHandled && describePoisonCopy(e.Event) == "" {
-		when("processed", e.ProcessedAt)
+		w.time("processed", e.ProcessedAt)
 	}
 
 	for _, r := range resolutionsOf(e) {
-		when(string(r.Kind), r.At)
-		field("  by", r.By)
-		field("  reason", r.Reason)
+		w.time(string(r.Kind), r.At)
+		w.field("  by", r.By)
+		w.field("  reason", r.Reason)
 	}
 
-	when("dead since", e.DeadAt)
+	w.time("dead since", e.DeadAt)
 
 	if e.Blocking {
-		field("blocks", describeBlockage(e)+", until it is requeued or discarded")
+		w.field("blocks", describeBlockage(e)+", until it is requeued or discarded")
 	}
+}
 
+// attempts writes the number of attempts, the last error, and when the next attempt follows.
+func (w fieldWriter) attempts(e inbox.Entry) {
 	if e.Attempts > 0 {
-		field("attempts", fmt.Sprint(e.Attempts))
+		w.field("attempts", fmt.Sprint(e.Attempts))
 	}
 
 	if e.UnpublishedSince.IsZero() {
-		field("last error", e.LastError)
+		w.field("last error", e.LastError)
 	} else {
-		when("waits since", e.UnpublishedSince)
-		field("last error", whyUnpublished(e.LastError))
+		w.time("waits since", e.UnpublishedSince)
+		w.field("last error", whyUnpublished(e.LastError))
 	}
 
 	if !e.NextAttemptAt.IsZero() {
-		field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
+		w.field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
 	} else if e.State == inbox.StateReceived && e.Message != nil {
-		field("next attempt", "after earlier events of its ordering key")
+		w.field("next attempt", "after earlier events of its ordering key")
 	}
+}
 
-	field("revision", e.Revision)
-	field("topic", e.Topic)
-	field("steps done", strings.Join(e.Steps, ", "))
+// contents writes what the inbox stores with the event: its steps, its outputs and its message.
+func (w fieldWriter) contents(e inbox.Entry, withPayloads bool) {
+	w.field("revision", e.Revision)
+	w.field("topic", e.Topic)
+	w.field("steps done", strings.Join(e.Steps, ", "))
 
 	for _, output := range e.Outputs {
 		description := fmt.Sprintf("message %s, %d bytes", output.UUID, len(output.Payload))
@@ -108,34 +148,22 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 			description += ", to " + destination
 		}
 
-		field("output", description)
+		w.field("output", description)
 	}
 
 	if e.State == inbox.StateProcessed && len(e.Outputs) == 0 && e.Resolution == nil && e.Erasure == nil {
-		field("outputs", "none saved; published messages are not kept")
+		w.field("outputs", "none saved; published messages are not kept")
 	}
 
 	if e.Message != nil {
-		field("message", fmt.Sprintf("%s, %d bytes", e.Message.UUID, len(e.Message.Payload)))
+		w.field("message", fmt.Sprintf("%s, %d bytes", e.Message.UUID, len(e.Message.Payload)))
 	}
 
-	if payload && e.Message != nil {
+	if withPayloads && e.Message != nil {
 		for _, name := range slices.Sorted(maps.Keys(e.Message.Metadata)) {
-			field("metadata", fmt.Sprintf("%q: %q", name, e.Message.Metadata[name]))
+			w.field("metadata", fmt.Sprintf("%q: %q", name, e.Message.Metadata[name]))
 		}
 	}
-
-	writeHistory(&b, e.History)
-
-	if payload && e.Original != nil {
-		fmt.Fprintf(&b, "\noriginal payload\n%s\n", e.Original.Payload)
-	}
-
-	if payload && e.Message != nil {
-		fmt.Fprintf(&b, "\npayload\n%s\n", e.Message.Payload)
-	}
-
-	return a.print(bridge.EscapeLines(b.String()))
 }
 
 // resolutionsOf returns how an event was given up, followed by its erasure. If the erasure itself gave the event up,

@@ -10,14 +10,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again bool) error {
+func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, watching bool) error {
 	if a.flags.json {
 		return a.printJSON(statusOf(health, activity))
 	}
 
 	var b strings.Builder
 
-	if again && isTerminal(a.out) {
+	if watching && isTerminal(a.out) {
 		b.WriteString("\x1b[H\x1b[2J") // clear the screen
 	}
 

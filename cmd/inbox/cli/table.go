@@ -12,6 +12,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// rowsPerTable is how many rows a long listing collects before it prints them as a table.
+const rowsPerTable = 200
+
 // printList prints entries with their states.
 func (a *app) printList(entries []inbox.Entry) error {
 	return a.printEntryTable("KEY CONSUMER RECEIVED STATE", entries, func(e inbox.Entry) []string {
@@ -21,7 +24,7 @@ func (a *app) printList(entries []inbox.Entry) error {
 
 // printEntryTable prints entries as a table or, with --json, as objects without payloads.
 func (a *app) printEntryTable(head string, entries []inbox.Entry, rowOf func(inbox.Entry) []string) error {
-	return printRows(a, head, entries, func(e inbox.Entry) any { return entryOf(e, false) }, rowOf)
+	return printRows(a, head, entries, func(e inbox.Entry) any { return entryOf(e) }, rowOf)
 }
 
 // printRows prints items as a table or, with --json, as objects.

@@ -32,7 +32,7 @@ func (t *tableFlags) addTo(c *cobra.Command) {
 	})
 }
 
-func (a *app) options(c *cobra.Command, t tableFlags) []inbox.Option {
+func (a *app) tableOptions(c *cobra.Command, t tableFlags) []inbox.Option {
 	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
 	if c.Flags().Changed("partitioning") {
 		opts = append(opts, inbox.WithPartitioning(t.period))

@@ -61,7 +61,7 @@ func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filt
 			rows = append(rows, []string{
 				e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, describePoisonCopy(e.Event), why,
 			})
-		} else if err := a.printJSON(entryOf(e, false)); err != nil {
+		} else if err := a.printJSON(entryOf(e)); err != nil {
 			return err
 		}
 	}
