@@ -93,29 +93,14 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	h.Set("Cache-Control", "no-store")
 
-	p, isPage := pages[name]
+	_, isPage := pages[name]
 	do, isAction := actions[name]
 
 	switch {
 	case c.origins.Check(r) != nil:
 		c.answerProblem(w, r, errOtherOrigin)
 	case isPage && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
-		defer cancel()
-
-		data, err := p.read(c, ctx, r)
-		if err != nil {
-			c.answerProblem(w, r, err)
-
-			return
-		}
-
-		c.answer(w, r, http.StatusOK, view{
-			Page:  cmp.Or(name, "consumers"),
-			Title: p.title,
-			Done:  doneText(r),
-			Data:  data,
-		})
+		c.servePage(w, r, name)
 	case isAction && r.Method == http.MethodPost:
 		c.runAction(w, r, do)
 	case isPage || isAction:
@@ -130,6 +115,28 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		c.answerProblem(w, r, problem{http.StatusNotFound, "Page not found", "Check the URL."})
 	}
+}
+
+// servePage reads the data of the page with this name, and renders the page.
+func (c *console) servePage(w http.ResponseWriter, r *http.Request, name string) {
+	p := pages[name]
+
+	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
+	defer cancel()
+
+	data, err := p.read(c, ctx, r)
+	if err != nil {
+		c.answerProblem(w, r, err)
+
+		return
+	}
+
+	c.answer(w, r, http.StatusOK, view{
+		Page:  cmp.Or(name, "consumers"),
+		Title: p.title,
+		Done:  doneText(r),
+		Data:  data,
+	})
 }
 
 var errOtherOrigin = problem{

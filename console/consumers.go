@@ -28,7 +28,7 @@ type consumersPage struct {
 }
 
 func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
-	s, err := c.survey(ctx, "")
+	s, err := c.survey(ctx, allConsumers)
 	if err != nil {
 		return nil, err
 	}

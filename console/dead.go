@@ -58,7 +58,7 @@ func (g *deadGroup) add(e inbox.Entry) {
 }
 
 func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
-	p, err := c.groupDeadLetters(ctx, parseUnixMicro(r.FormValue("before")), "")
+	p, err := c.groupDeadLetters(ctx, parseUnixMicro(r.FormValue("before")), allConsumers)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 }
 
 // groupDeadLetters reads the newest dead letters, going back from before unless that is zero. It groups the letters of
-// a consumer, or all letters if consumer is "". The largest group comes first.
+// one consumer, or of allConsumers. The largest group comes first.
 func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consumer string) (deadPage, error) {
 	var p deadPage
 
@@ -94,7 +94,7 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 			return p, err
 		}
 
-		if consumer == "" || e.Event.Consumer == consumer {
+		if consumer == allConsumers || e.Event.Consumer == consumer {
 			id := groupOf(e)
 			if groups[id] == nil {
 				// Rejected starts as true, and add clears it at the first dead letter that was not rejected.

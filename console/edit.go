@@ -143,7 +143,9 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 	payload := restoreFormat(text, e.Message.Payload)
 	p := editPage{Entry: e, Text: text, Reason: a.Reason, Obstacle: editObstacle(e.Message.Payload)}
 
-	switch mistake := bridge.CheckEdit(e.Message.Payload, payload); {
+	mistake := bridge.CheckEdit(e.Message.Payload, payload)
+
+	switch {
 	case p.Obstacle != "":
 		p.Refusal = "the payload " + p.Obstacle
 	case bytes.Equal(payload, e.Message.Payload):

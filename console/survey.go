@@ -18,7 +18,10 @@ type survey struct {
 	rates   map[string]inbox.Rate
 }
 
-// survey reads what is needed to show a consumer, or all consumers if the name is "".
+// allConsumers stands in for a consumer's name where a page covers every consumer.
+const allConsumers = ""
+
+// survey reads what is needed to show the consumer with this name, or allConsumers.
 func (c *console) survey(ctx context.Context, name string) (survey, error) {
 	s := survey{minutes: make(map[string][]inbox.ActivityMinute), rates: make(map[string]inbox.Rate)}
 
@@ -38,7 +41,7 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 	)
 
 	// The ledger's rates are only needed for consumers whose heartbeats have counted nothing.
-	if name == "" || outcomesOf(s.minutes[name]).IsZero() {
+	if name == allConsumers || outcomesOf(s.minutes[name]).IsZero() {
 		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}
 
