@@ -39,7 +39,9 @@ func (l *localFile) syncFolders(ctx context.Context, bucket *blob.Bucket, key st
 
 	var written localFile // l.file has a temporary name, so open the object to learn its final path
 
-	r, err := bucket.NewRangeReader(ctx, key, 0, 0, &blob.ReaderOptions{BeforeRead: written.capture})
+	const offset, length = 0, 0 // nothing is read
+
+	r, err := bucket.NewRangeReader(ctx, key, offset, length, &blob.ReaderOptions{BeforeRead: written.capture})
 	if err != nil {
 		return err
 	}

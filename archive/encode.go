@@ -89,14 +89,16 @@ func (w lineWriter) message(msg *message.Message) {
 
 	keys := slices.Sorted(maps.Keys(msg.Metadata))
 	isPlain := func(key string) bool { return isText([]byte(key)) }
-	isOdd := func(key string) bool { return !isPlain(key) }
+	needsBase64 := func(key string) bool { return !isPlain(key) }
+	plainKeys := slices.DeleteFunc(slices.Clone(keys), needsBase64)
+	base64Keys := slices.DeleteFunc(keys, isPlain)
 
-	w.object("metadata", slices.DeleteFunc(slices.Clone(keys), isOdd), func(key string) {
+	w.object("metadata", plainKeys, func(key string) {
 		w.quoted([]byte(key))
 		w.raw(":")
 		w.value([]byte(msg.Metadata[key]))
 	})
-	w.object("metadata_base64", slices.DeleteFunc(keys, isPlain), func(key string) {
+	w.object("metadata_base64", base64Keys, func(key string) {
 		w.base64([]byte(key))
 		w.raw(":")
 		w.base64([]byte(msg.Metadata[key]))

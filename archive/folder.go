@@ -27,12 +27,16 @@ func (f folder) sub(key string) (folder, bool) {
 
 	layouts := []string{"", "2006/", "2006/01/", "2006/01/02/"} // by depth
 
-	from, err := time.Parse(layouts[f.depth+1], f.from.Format(layouts[f.depth])+strings.TrimPrefix(key, f.key))
+	ownDate := f.from.Format(layouts[f.depth]) // such as "2026/12/"
+	name := strings.TrimPrefix(key, f.key)     // such as "09/"
+
+	from, err := time.Parse(layouts[f.depth+1], ownDate+name)
 	if err != nil {
 		return folder{}, false
 	}
 
-	ends := []time.Time{from.AddDate(1, 0, 0), from.AddDate(0, 1, 0), from.AddDate(0, 0, 1)} // by depth
+	// The root's subfolders last a year, a year's subfolders a month, and a month's subfolders a day.
+	ends := []time.Time{from.AddDate(1, 0, 0), from.AddDate(0, 1, 0), from.AddDate(0, 0, 1)}
 	until := ends[f.depth]
 
 	return folder{key: key, depth: f.depth + 1, from: from, until: until}, true

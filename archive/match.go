@@ -37,27 +37,11 @@ func (q Query) matcher() (*matcher, error) {
 	m := &matcher{Query: q}
 
 	if q.Keys != nil {
-		m.keys = make(map[inbox.Key]bool, len(q.Keys))
-		m.untimedHashes = make(map[[10]byte]bool)
-		m.timesKnown = true
-	}
-
-	for _, key := range q.Keys {
-		m.keys[key] = true
-		m.times = append(m.times, key.Time())
-
-		if key.Time().IsZero() {
-			m.timesKnown = false
-			m.untimedHashes[hashIn(key)] = true
-		}
+		m.prepareKeys()
 	}
 
 	if q.Consumer != "" && q.Source != "" && q.ID != "" {
-		ev := inbox.Event{Consumer: q.Consumer, Source: q.Source, ID: q.ID}
-		m.isEvent = true
-		m.untimed = inbox.KeyOf(ev)
-		ev.Time = time.UnixMilli(1 << 41) // any time that a key can contain
-		m.timed = inbox.KeyOf(ev)
+		m.prepareEvent()
 	}
 
 	// If the id is a UUIDv7 or a ULID, every matching row has the time in that id. KeyOf extracts this time: the key of
@@ -70,6 +54,33 @@ func (q Query) matcher() (*matcher, error) {
 	slices.SortFunc(m.times, time.Time.Compare)
 
 	return m, nil
+}
+
+// prepareKeys indexes Query.Keys. The times of the matching rows are known if every key contains a time.
+func (m *matcher) prepareKeys() {
+	m.keys = make(map[inbox.Key]bool, len(m.Keys))
+	m.untimedHashes = make(map[[10]byte]bool)
+	m.timesKnown = true
+
+	for _, key := range m.Keys {
+		m.keys[key] = true
+		m.times = append(m.times, key.Time())
+
+		if key.Time().IsZero() {
+			m.timesKnown = false
+			m.untimedHashes[hashIn(key)] = true
+		}
+	}
+}
+
+// prepareEvent computes both forms of the key of the event that the query names.
+func (m *matcher) prepareEvent() {
+	ev := inbox.Event{Consumer: m.Consumer, Source: m.Source, ID: m.ID}
+	m.isEvent = true
+	m.untimed = inbox.KeyOf(ev)
+
+	ev.Time = time.UnixMilli(1 << 41) // any time that a key can contain
+	m.timed = inbox.KeyOf(ev)
 }
 
 // mayBeIn reports whether rows between two times, both included, can match.
