@@ -99,4 +99,4 @@ func lockAndRun(
 // never read or written in another form, so the time settings of the driver and of the session do not matter.
 func micros(t string) string { return `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ` + t + `)` }
 
-const moment = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`
+const timeArgument = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`

@@ -20,12 +20,12 @@ var copying = map[operator.Part]operator.CopyStatements{
 	operator.Outputs: {
 		Read:  `SELECT o.key, o.messages, o.stamp, ` + micros("o.waits_since") + `, o.last_error FROM {outputs} AS o`,
 		Write: `INSERT INTO {outputs} ("key", messages, stamp, waits_since, last_error) VALUES `,
-		Row:   `(?, ?, ?, ` + moment + `, ?)`,
+		Row:   `(?, ?, ?, ` + timeArgument + `, ?)`,
 	},
 	operator.Steps: {
 		Read:  `SELECT s.key, s.step, s.result, ` + micros("s.made_at") + ` FROM {steps} AS s`,
 		Write: `INSERT INTO {steps} ("key", step, result, made_at) VALUES `,
-		Row:   `(?, ?, ?, ` + moment + `)`,
+		Row:   `(?, ?, ?, ` + timeArgument + `)`,
 	},
 	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
@@ -35,7 +35,7 @@ var copying = map[operator.Part]operator.CopyStatements{
 			FROM {payloads} AS p ORDER BY p.due_at IS NULL, NOT p.requeued, p.seq`,
 		Write: `INSERT INTO {payloads}
 			("key", queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
-		Row: `(?, ?, ?, ` + moment + `, ?, ` + moment + `, ?, ` + moment + `, ?, ?)`,
+		Row: `(?, ?, ?, ` + timeArgument + `, ?, ` + timeArgument + `, ?, ` + timeArgument + `, ?, ?)`,
 	},
 }
 
@@ -45,5 +45,5 @@ var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.p
 const (
 	writeEvents = `INSERT INTO {ledger}
 		("key", received_at, processed_at, consumer, source, event_id, event_type) VALUES `
-	asEvent = `(?, ` + moment + `, ` + moment + `, ?, ?, ?, ?)`
+	asEvent = `(?, ` + timeArgument + `, ` + timeArgument + `, ?, ?, ?, ?)`
 )

@@ -75,7 +75,7 @@ var meanings = map[store.Meaning][]uint64{
 }
 
 // duplicate is the error number of a duplicate key (ER_DUP_ENTRY).
-const duplicate = 1062
+const duplicateKey = 1062
 
 // LacksCode reports whether err is a server's error whose number cannot be read. The driver declares a type only for
 // the server's errors.

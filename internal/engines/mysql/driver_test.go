@@ -30,11 +30,11 @@ func (renamedError) Error() string  { return "renamed" }
 func TestNumberReadsOnlyTheKnownField(t *testing.T) {
 	t.Parallel()
 
-	if n := errorNumber(fmt.Errorf("claiming: %w", &numberedError{duplicate})); n != duplicate {
+	if n := errorNumber(fmt.Errorf("claiming: %w", &numberedError{duplicateKey})); n != duplicateKey {
 		t.Errorf("got the number %d", n)
 	}
 
-	if n, ok := readNumber(&renamedError{duplicate}); ok {
+	if n, ok := readNumber(&renamedError{duplicateKey}); ok {
 		t.Errorf("read %d from another field", n)
 	}
 }

@@ -69,12 +69,19 @@ func listTable(columns string) string {
 
 // Fill replaces shorthands and the names of tables. It also turns double quotes into backticks, which every sql_mode
 // understands. So statements put reserved words in double quotes, and must put strings in single quotes.
-func (Engine) Fill(t store.Tables, statement string) string { return fill(t, statement, "") }
+func (Engine) Fill(t store.Tables, statement string) string {
+	return fill(t, statement, dropShardedParts)
+}
 
 // shardedPart matches a part of a statement that only [Sharded] keeps, such as [[, shard_key]].
 var shardedPart = regexp.MustCompile(`\[\[(.*?)\]\]`)
 
-// fill replaces each sharded part by shardedPartTemplate: "" removes the part, and "$1" keeps its content.
+// The templates with which fill replaces each match of shardedPart.
+const (
+	dropShardedParts = ""
+	keepShardedParts = "$1"
+)
+
 func fill(t store.Tables, statement, shardedPartTemplate string) string {
 	statement = shardedPart.ReplaceAllString(shorthands.Replace(statement), shardedPartTemplate)
 
@@ -84,10 +91,9 @@ func fill(t store.Tables, statement, shardedPartTemplate string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, duplicates, known, record, storeOutputs,
-		deleteMessages,
-		onRecord, storeEvents, unfinished, storeMessages, findDue, lockDue, leaseFetched, paused, due, lockFree, renew,
-		owned, recordFinished, deletePublished,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, duplicates, recordWithoutOutputs,
+		recordWithOutputs, storeOutputs, deleteMessages, onRecord, storeEvents, unfinished, storeMessages, findDue,
+		lockDue, leaseFetched, paused, dueQueues, lockOwnedUnlessBusy, renew, owned, recordFinished, deletePublished,
 		release, lockOrder, serverRun, hasDue, makeDue, lastSeq, clock, stampOf,
 	}
 }

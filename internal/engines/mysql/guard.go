@@ -52,39 +52,54 @@ func (g *guard) Admit(ctx context.Context, mayEndTx bool) error {
 	case hasEnded(g.tx), mayEndTx:
 		return g.Engage(ctx)
 	default:
-		return g.changeSession(ctx, false)
+		const endAutocommit = false
+
+		return g.changeSession(ctx, endAutocommit)
 	}
 }
 
-func (g *guard) Engage(ctx context.Context) (err error) {
+func (g *guard) Engage(ctx context.Context) error {
 	if g.IsEngaged() {
 		return nil
 	}
 
-	flags, known := statusFlags(g.tx)
+	err := g.turnOn(ctx)
+	g.engaged.Store(err == nil)
 
-	autocommits := flags&flagAutocommit != 0
-	if !known {
-		autocommits, err = store.Get[bool](ctx, g.tx, `SELECT @@autocommit`)
+	return err
+}
+
+// turnOn turns autocommit off, checks that the transaction has not ended yet, and sets a batch's mark.
+func (g *guard) turnOn(ctx context.Context) error {
+	endAutocommit, err := hasAutocommit(ctx, g.tx)
+	if err != nil {
+		return err
 	}
 
-	if err == nil {
-		err = g.changeSession(ctx, autocommits)
+	if err := g.changeSession(ctx, endAutocommit); err != nil {
+		return err
 	}
 
 	// The server's error for a failed statement carries no status flags. The answer to changeSession's SET does, so
 	// only now can a rollback show.
-	if err == nil && hasEnded(g.tx) {
-		err = rollbackError(g.tx)
+	if hasEnded(g.tx) {
+		return rollbackError(g.tx)
 	}
 
-	if err == nil && g.tx.Batch {
-		err = g.tx.Run(ctx, setMark)
+	if g.tx.Batch {
+		return g.tx.Run(ctx, setMark)
 	}
 
-	g.engaged.Store(err == nil)
+	return nil
+}
 
-	return err
+// hasAutocommit reports whether the session has autocommit on. It asks the server only if the flags are unreadable.
+func hasAutocommit(ctx context.Context, tx *store.Tx) (bool, error) {
+	if flags, known := statusFlags(tx); known {
+		return flags&flagAutocommit != 0, nil
+	}
+
+	return store.Get[bool](ctx, tx, `SELECT @@autocommit`)
 }
 
 // changeSession turns autocommit off if endAutocommit is set. On Vitess, it also forbids writes to a second shard. Both
@@ -129,8 +144,12 @@ func hasEnded(tx *store.Tx) bool {
 // IsOpen checks that the claim still stands. If the handler of an event outside a batch has committed the claim and
 // kept writing, these writes belong to the event, so the transaction counts as open.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
-	if ended := hasEnded(tx); ended || !tx.Guard.IsEngaged() {
-		return !ended, nil
+	if hasEnded(tx) {
+		return false, nil
+	}
+
+	if !tx.Guard.IsEngaged() { // with autocommit on, the flags would have shown the end
+		return true, nil
 	}
 
 	if tx.Batch {

@@ -24,16 +24,16 @@ const (
 			CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]]
 		FROM {events}`
 	// recorded is a locking read, so it sees current rows even at REPEATABLE READ.
-	recorded = onRecord + ` LOCK IN SHARE MODE`
+	onRecordNow = onRecord + ` LOCK IN SHARE MODE`
 )
 
 // Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
-	c := eventColumns(e)
-	c[0] = e.Key[:] // claimOne takes the key as bytes, not in hexadecimal
+	columns := eventColumns(e)
+	columns[0] = e.Key[:] // claimOne takes the key as bytes, not in hexadecimal
 
 	statement := claimOne
-	args := routedArgs(tx, append(c, stamp(tx))...)
+	args := routedArgs(tx, append(columns, stamp(tx))...)
 	if e.HasOrderingKey() {
 		orderingKey := int64(e.UnlessHeld)
 		statement = claimOneUnlessHeld
@@ -41,7 +41,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	}
 
 	claimed, err := runClaim(ctx, tx, statement, args...)
-	if errorNumber(err) == duplicate {
+	if errorNumber(err) == duplicateKey {
 		err = nil
 	}
 
@@ -51,7 +51,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 // ClaimBatch records events as processed, unless they are on record.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (claimed store.Keys, err error) {
 	err = withShortLockWait(ctx, tx, func() (err error) {
-		claimed, err = insertEvents(ctx, tx, events, recorded, claimMany, stamp(tx))
+		claimed, err = insertEvents(ctx, tx, events, onRecordNow, claimMany, stamp(tx))
 
 		return err
 	})
@@ -76,7 +76,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 // insertEvents inserts the events that are not on record, and returns their keys. After a duplicate key, it looks the
 // known events up with find, and tries again without them.
 func insertEvents(
-	ctx context.Context, tx *store.Tx, events []store.Event, find, insert string, args ...any,
+	ctx context.Context, tx *store.Tx, events []store.Event, findKnown, insert string, args ...any,
 ) (store.Keys, error) {
 	added := make(store.Keys)
 
@@ -84,7 +84,7 @@ func insertEvents(
 		rows := eventList(events)
 
 		err := tx.Run(ctx, insert, append(slices.Clone(args), rows)...)
-		if errorNumber(err) != duplicate {
+		if errorNumber(err) != duplicateKey {
 			for _, e := range events {
 				added[e.Key] = err == nil
 			}
@@ -92,7 +92,7 @@ func insertEvents(
 			return added, err
 		}
 
-		known, err := tx.Keys(ctx, find, rows)
+		known, err := tx.Keys(ctx, findKnown, rows)
 		if err != nil {
 			return nil, err
 		}

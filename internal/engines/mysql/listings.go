@@ -18,7 +18,8 @@ func (Engine) Page(
 	switch l {
 	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.received_at")+`, 0, l.key FROM {ledger} AS l
-			WHERE l.processed_at IS NULL AND l.received_at >= `+moment+` AND (l.received_at > `+moment+` OR l.key > ?)
+			WHERE l.processed_at IS NULL AND l.received_at >= `+timeArgument+
+			` AND (l.received_at > `+timeArgument+` OR l.key > ?)
 				AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY l.received_at, l.key LIMIT ?`, int64(after.At), int64(after.At), after.Key[:], limit)
 	case operator.Unpublished:
@@ -33,12 +34,12 @@ func (Engine) Page(
 	case operator.DeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
-			WHERE p.dead_at >= `+moment+` AND (p.dead_at > `+moment+` OR p.seq > ?)
+			WHERE p.dead_at >= `+timeArgument+` AND (p.dead_at > `+timeArgument+` OR p.seq > ?)
 			ORDER BY p.dead_at, p.seq LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
 	case operator.NewestDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
-			WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
+			WHERE p.dead_at <= `+timeArgument+` AND (p.dead_at < `+timeArgument+` OR p.seq < ?)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
 	default:
 		return store.Rows(ctx, tx, store.ScanPosition,

@@ -52,9 +52,13 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 func (Engine) StoreMessages(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
 ) (int64, error) {
-	err := insertMessages(ctx, tx, queueName, l, data, messages)
-	if err != nil || !slices.ContainsFunc(messages, func(m queue.Message) bool { return m.OrderingKey != 0 }) {
+	if err := insertMessages(ctx, tx, queueName, l, data, messages); err != nil {
 		return 0, err
+	}
+
+	hasOrderingKey := func(m queue.Message) bool { return m.OrderingKey != 0 }
+	if !slices.ContainsFunc(messages, hasOrderingKey) {
+		return 0, nil
 	}
 
 	return store.Get[int64](ctx, tx, lastSeq)
@@ -122,11 +126,30 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 // Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
 func (e Engine) Fetch(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
-) (f queue.Fetched, err error) {
-	var (
-		outage = l.Outage.Microseconds()
-		locked []rowID
-	)
+) (queue.Fetched, error) {
+	f, locked, err := lockDueMessages(ctx, tx, queueName, l, from, limit)
+	if err != nil {
+		return f, err
+	}
+
+	if len(locked) == 0 {
+		f.Now, err = e.Clock(ctx, tx)
+
+		return f, err
+	}
+
+	outage := l.Outage.Microseconds()
+	err = tx.Run(ctx, leaseFetched, rowList(locked), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
+
+	return f, err
+}
+
+// lockDueMessages locks and reads up to limit due messages. Each round finds a page of candidates without locks, and
+// then locks those that no other worker has taken. If that yields too few, the next round reads a page twice as large.
+func lockDueMessages(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
+) (f queue.Fetched, locked []rowID, err error) {
+	outage := l.Outage.Microseconds()
 
 	scan := func(rows *sql.Rows) error {
 		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
@@ -138,16 +161,16 @@ func (e Engine) Fetch(
 		return err
 	}
 
-	for size := limit; len(locked) < limit; size *= 2 {
-		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queueName[:], int64(from.Due), int64(from.Due),
-			from.Seq, size)
+	for pageSize := limit; len(locked) < limit; pageSize *= 2 {
+		page, err := store.Rows(ctx, tx, store.ScanPosition, findDue,
+			queueName[:], int64(from.Due), int64(from.Due), from.Seq, pageSize)
 		if err != nil {
-			return f, err
+			return f, nil, err
 		}
 
 		var candidates []rowID
 
-		for _, p := range found {
+		for _, p := range page {
 			from = queue.Cursor{Due: p.At, Seq: p.Seq}
 
 			// A message appears twice if another worker rescheduled it just before it was locked.
@@ -162,24 +185,16 @@ func (e Engine) Fetch(
 				return tx.Each(ctx, scan, lockDue, outage, outage, rowList(candidates), limit-len(locked))
 			})
 			if err != nil {
-				return f, err
+				return f, nil, err
 			}
 		}
 
-		if len(found) < size {
+		if len(page) < pageSize { // no further message is due
 			break
 		}
 	}
 
-	if len(locked) == 0 {
-		f.Now, err = e.Clock(ctx, tx)
-
-		return f, err
-	}
-
-	err = tx.Run(ctx, leaseFetched, rowList(locked), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
-
-	return f, err
+	return f, locked, nil
 }
 
 var (
@@ -189,7 +204,7 @@ var (
 	// check the range itself.
 	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
 		WHERE p.queue = ? AND p.due_at <= {now}
-			AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
+			AND (p.due_at > ` + timeArgument + ` OR p.due_at = ` + timeArgument + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
 	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
 			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
@@ -213,19 +228,19 @@ const (
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
-const due = `SELECT UNHEX(r.k) FROM {keys}
+const dueQueues = `SELECT UNHEX(r.k) FROM {keys}
 	WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
 
 // Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, due, keyList(queues))
+	return tx.Keys(ctx, dueQueues, keyList(queues))
 }
 
 const (
-	owned     = `SELECT p.key FROM {owned}`
-	lockOwned = owned + ` FOR UPDATE`
-	lockFree  = lockOwned + ` SKIP LOCKED`
-	renew     = `UPDATE {keys}
+	owned               = `SELECT p.key FROM {owned}`
+	lockOwned           = owned + ` FOR UPDATE`
+	lockOwnedUnlessBusy = lockOwned + ` SKIP LOCKED`
+	renew               = `UPDATE {keys}
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
@@ -233,7 +248,7 @@ const (
 // Renew extends leases, and returns the keys whose tokens are still valid. It skips a message that a transaction has
 // locked, but returns that message's key too, because the message still belongs to its owner.
 func (e Engine) Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error) {
-	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
+	free, err := tx.Keys(ctx, lockOwnedUnlessBusy, tokenList(tokens))
 	if err == nil && len(free) > 0 {
 		err = tx.Run(ctx, renew, sortedKeyList(free), d.Microseconds())
 	}
@@ -254,7 +269,7 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 // waits for a lock, because InnoDB locks a row before it tests the condition. Otherwise Lock would wait for the long
 // transaction of a worker that has taken a message over.
 func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
-	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
+	free, err := tx.Keys(ctx, lockOwnedUnlessBusy, tokenList(tokens))
 	if err != nil || len(free) == len(tokens) {
 		return free, err
 	}

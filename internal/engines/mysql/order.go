@@ -71,12 +71,9 @@ func (Engine) MakeDue(
 	var next []rowID
 
 	for _, h := range first {
-		busy := h.due || h.blocked
-		if !busy && h.requeued { // a later message may have been leased before this message was requeued
-			busy, err = store.Get[bool](ctx, tx, hasDue, h.key)
-			if err != nil {
-				return nil, err
-			}
+		busy, err := isKeyBusy(ctx, tx, h)
+		if err != nil {
+			return nil, err
 		}
 
 		if !busy {
@@ -90,6 +87,18 @@ func (Engine) MakeDue(
 	}
 
 	return newBounds, err
+}
+
+// isKeyBusy reports whether the ordering key that begins with first is blocked, or has a due or leased message.
+func isKeyBusy(ctx context.Context, tx *store.Tx, first head) (bool, error) {
+	switch {
+	case first.due || first.blocked:
+		return true, nil
+	case first.requeued: // a later message may have been leased before this message was requeued
+		return store.Get[bool](ctx, tx, hasDue, first.key)
+	default:
+		return false, nil
+	}
 }
 
 const (
@@ -110,10 +119,15 @@ type head struct {
 // findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index
 // entries of finished messages, which InnoDB keeps while an older snapshot is open.
 func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
+	const (
+		requeued = true
+		anySeq   = "" // a requeued message keeps its old seq, which may be below the bound
+	)
+
 	var queries []string
 	for i, key := range keys {
-		firstRequeued := fmt.Sprintf(headQuery, key, true, "")
-		firstOther := fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i]))
+		firstRequeued := fmt.Sprintf(headQuery, key, requeued, anySeq)
+		firstOther := fmt.Sprintf(headQuery, key, !requeued, fmt.Sprint("AND p.seq >= ", bounds[i]))
 		queries = append(queries, firstRequeued, firstOther)
 	}
 

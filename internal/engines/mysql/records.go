@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	known  = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL FROM {ledger} AS l WHERE l.key = ?`
-	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0),
+	recordWithoutOutputs = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL ` +
+		`FROM {ledger} AS l WHERE l.key = ?`
+	recordWithOutputs = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0),
 			(SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
 		FROM {ledger} AS l WHERE l.key = ?`
 )
@@ -18,10 +19,10 @@ const (
 // of any transaction for which the claim has waited.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
 	if outputs {
-		return tx.Record(ctx, record, key[:])
+		return tx.Record(ctx, recordWithOutputs, key[:])
 	}
 
-	return tx.Record(ctx, known, key[:])
+	return tx.Record(ctx, recordWithoutOutputs, key[:])
 }
 
 const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}

@@ -12,8 +12,12 @@ import (
 // Requeue makes dead letters and waiting retries due. It assigns dead_at last, because the other assignments read its
 // old value.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
-			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
+	const isDeadOrWaitsForRetry = `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
+			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`
+
+	var noArgs []any
+
+	return lockIdle(ctx, tx, isDeadOrWaitsForRetry, keys, noArgs,
 		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.rejected = false, p.not_before = NULL,
 			p.attempts = CASE WHEN p.dead_at IS NULL THEN p.attempts ELSE 0 END,
@@ -23,7 +27,7 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 
 // Discard deletes the messages of dead letters.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
-	return lockIdle(ctx, tx, `p.dead_at < `+moment, keys, []any{int64(before)}, deleteMessages, recordFinished)
+	return lockIdle(ctx, tx, `p.dead_at < `+timeArgument, keys, []any{int64(before)}, deleteMessages, recordFinished)
 }
 
 // lockIdle locks the messages that meet a condition, and then runs statements with their keys. The condition must

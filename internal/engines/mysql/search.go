@@ -32,7 +32,8 @@ func (Engine) ScanDeadLetters(
 
 	return store.Rows(ctx, tx, operator.ScanCandidate,
 		`SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
-		FROM {payloads} AS p FORCE INDEX (dead) WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
+		FROM {payloads} AS p FORCE INDEX (dead) WHERE p.dead_at <= `+timeArgument+
+			` AND (p.dead_at < `+timeArgument+` OR p.seq < ?)
 		ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`,
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
 }

@@ -39,7 +39,9 @@ func (e Sharded) HomeKey() store.ShardKey {
 }
 
 // Fill keeps the parts of a statement that are for sharded tables.
-func (Sharded) Fill(t store.Tables, statement string) string { return fill(t, statement, "$1") }
+func (Sharded) Fill(t store.Tables, statement string) string {
+	return fill(t, statement, keepShardedParts)
+}
 
 // isRouted reports whether tx is a routed transaction; see [Sharded].
 func isRouted(tx *store.Tx) bool { return tx.ShardKey != nil }
@@ -64,7 +66,7 @@ const (
 	routedClaim = `UPDATE {ledger} SET processed_at = {now}, batch = ?
 		WHERE "key" = ? AND processed_at IS NULL AND shard_key = ?`
 	routedDelete = `DELETE FROM {payloads} WHERE "key" = ? AND shard_key = ?`
-	routedKnown  = known + ` AND l.shard_key = ?`
+	routedKnown  = recordWithoutOutputs + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key
 		WHERE l.key = ? AND l.shard_key = ?`
@@ -139,7 +141,7 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 	args := routedArgs(tx, key[:], o.Encoded, o.Stamp, o.Waits)
 
 	err := tx.Run(ctx, routedOutputs, args...)
-	if errorNumber(err) == duplicate { // Vitess has no REPLACE for sharded tables
+	if errorNumber(err) == duplicateKey { // Vitess has no REPLACE for sharded tables
 		err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routedArgs(tx, key[:])...)
 		if err == nil {
 			err = tx.Run(ctx, routedOutputs, args...)
@@ -185,22 +187,7 @@ func (e Sharded) Fetch(
 		return f, err
 	}
 
-	shardKeys, err := store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, shardKey *store.ShardKey) (err error) {
-		var (
-			text    string
-			integer int64
-		)
-
-		if e.TextKeys {
-			err = rows.Scan(key, &text)
-			*shardKey = text
-		} else {
-			err = rows.Scan(key, &integer)
-			*shardKey = integer
-		}
-
-		return err
-	},
+	shardKeys, err := store.ByKey(ctx, tx, e.scanShardKey,
 		`SELECT p.key, p.shard_key
 		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
 		list(f.Messages, func(m queue.Leased) []any { return []any{m.Key.Hex()} }))
@@ -210,6 +197,25 @@ func (e Sharded) Fetch(
 	}
 
 	return f, err
+}
+
+// scanShardKey reads an event's key and its shard key, which is a string or an int64.
+func (e Sharded) scanShardKey(rows *sql.Rows, key *identity.Key, shardKey *store.ShardKey) error {
+	if e.TextKeys {
+		var text string
+
+		err := rows.Scan(key, &text)
+		*shardKey = text
+
+		return err
+	}
+
+	var integer int64
+
+	err := rows.Scan(key, &integer)
+	*shardKey = integer
+
+	return err
 }
 
 // LatestKeys returns the keys of the most recently processed events. It reads only an index.

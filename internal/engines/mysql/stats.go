@@ -19,36 +19,20 @@ import (
 func (Engine) Stats(
 	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
 ) (counted []operator.ConsumerStats, err error) {
-	var queues [][]byte
-
-	for last := []byte{}; ; last = queues[len(queues)-1] {
-		next, err := store.Get[[]byte](ctx, tx,
-			`SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`,
-			last, last)
-		if err != nil {
-			return nil, err
-		}
-
-		if bytes.Equal(next, last) {
-			break
-		}
-
-		queues = append(queues, next)
-	}
-
-	if len(queues) == 0 {
-		return nil, nil
+	queues, err := listQueues(ctx, tx)
+	if err != nil || len(queues) == 0 {
+		return nil, err
 	}
 
 	var (
-		share = max(limit/len(queues), leastOfQueue)
-		kinds []string
-		args  = []any{share}
+		share      = max(limit/len(queues), leastOfQueue)
+		subqueries []string
+		args       = []any{share}
 	)
 
 	for _, queue := range queues {
-		for _, kind := range []string{`<= {now}`, `> {now}`, `IS NULL`} {
-			kinds = append(kinds, countable+kind+` LIMIT ?)`)
+		for _, dueTest := range []string{`<= {now}`, `> {now}`, `IS NULL`} {
+			subqueries = append(subqueries, messagesToCount+dueTest+` LIMIT ?)`)
 			args = append(args, queue, share+1)
 		}
 	}
@@ -66,16 +50,38 @@ func (Engine) Stats(
 				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
 				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END),
 					COUNT(*) - COUNT(m.due_at)) > ? AS cut
-			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
+			FROM (`+strings.Join(subqueries, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = COALESCE(c.oldest, c.lowest)
 			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
 		GROUP BY l.consumer ORDER BY l.consumer`, args...)
 }
 
+// listQueues returns the queues that have stored messages. It finds them one after another, because DISTINCT may read
+// the whole index.
+func listQueues(ctx context.Context, tx *store.Tx) (queues [][]byte, err error) {
+	last := []byte{}
+
+	for {
+		next, err := store.Get[[]byte](ctx, tx,
+			`SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`,
+			last, last)
+		if err != nil {
+			return nil, err
+		}
+
+		if bytes.Equal(next, last) { // COALESCE has found no further queue
+			return queues, nil
+		}
+
+		queues = append(queues, next)
+		last = next
+	}
+}
+
 // countable is the start of a subquery for Stats, which appends a test of due_at and a LIMIT. It reads a queue's
 // messages in index order, so that the LIMIT also limits the rows that are read.
-const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
+const messagesToCount = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
 		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
@@ -117,7 +123,7 @@ var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.
 	GROUP BY e.consumer
 	UNION ALL SELECT ?, false, e.consumer, COUNT(*), ` + micros("MAX(e.processed_at)") + `
 	FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
-		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + `
+		WHERE l.key >= X'80' AND l.processed_at >= ` + timeArgument + ` AND l.processed_at < ` + timeArgument + `
 		ORDER BY l.processed_at LIMIT ?) AS e
 	GROUP BY e.consumer`
 

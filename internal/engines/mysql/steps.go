@@ -27,7 +27,7 @@ func (e Engine) insertStep(ctx context.Context, tx *store.Tx, result []byte, ins
 		return err
 	}
 
-	if err := tx.Run(ctx, insert, args...); errorNumber(err) != duplicate {
+	if err := tx.Run(ctx, insert, args...); errorNumber(err) != duplicateKey {
 		return err
 	}
 

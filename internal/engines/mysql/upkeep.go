@@ -53,7 +53,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
 // its outputs wait to be published.
-const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+const purgeable = `l.processed_at < ` + timeArgument +
+	` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 
 // ScanExpiredByKey tests the next events whose keys contain a time, which are the keys below X'80'. It reads the
@@ -75,8 +76,8 @@ func (Engine) ScanExpiredByTime(
 	// Position.Seq holds received_at here, because the index is ordered by processed_at, received_at and the key.
 	return store.Rows(ctx, tx, store.ScanPosition,
 		`SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
-		WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+`
-		AND (l.processed_at, l.received_at, l.key) > (`+moment+`, `+moment+`, ?)
+		WHERE l.key >= X'80' AND l.processed_at >= `+timeArgument+` AND l.processed_at < `+timeArgument+`
+		AND (l.processed_at, l.received_at, l.key) > (`+timeArgument+`, `+timeArgument+`, ?)
 		ORDER BY l.processed_at, l.received_at, l.key LIMIT ?`,
 		int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
 }
@@ -96,7 +97,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx,
 		`DELETE FROM {steps}
-		WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
+		WHERE made_at < `+timeArgument+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
 

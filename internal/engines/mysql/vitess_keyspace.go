@@ -24,11 +24,18 @@ type keyspace struct {
 	readAt          time.Time
 	isolation       atomic.Pointer[string] // the sessions' default level; nil until it has been read from a shard
 
-	appliesSettings, firstShardFailed atomic.Bool // see SetUpTx and avoidReservation
+	appliesSettings  atomic.Bool // SetUpTx has seen that vtgate applies isolation levels
+	firstShardFailed atomic.Bool // avoidReservation has failed on the keyspace's first shard
 }
 
 // keyspaceTTL is how long it takes to notice a change of the VSchema.
 const keyspaceTTL = 5 * time.Second
+
+// The values of the argument hasShardKey.
+const (
+	shardedTables = true  // the tables of [Sharded]
+	plainTables   = false // the tables of [Engine]
+)
 
 // checkedKeyspace returns the keyspace, or an error if its setup is unsafe. It returns nil if the server is not Vitess.
 func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey bool) (*keyspace, error) {
@@ -93,7 +100,9 @@ func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, err
 
 	// If the DSN names no keyspace, the tables may be in any keyspace.
 	k.sharded = slices.ContainsFunc(all, func(row []string) bool {
-		return (row[0] == k.name || k.name == "") && row[1] == "true"
+		const nameAt, shardedAt = 0, 1
+
+		return (row[nameAt] == k.name || k.name == "") && row[shardedAt] == "true"
 	})
 	if k.sharded && k.name != "" {
 		k.vindex, err = findVindex(ctx, conn, k.name)
@@ -111,11 +120,18 @@ func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vi
 			return "", err
 		}
 
-		if len(rows) != 1 || rows[0][0] != "shard_key" || (vindex != "" && rows[0][1] != vindex) {
+		const columnsAt, nameAt = 0, 1
+
+		if len(rows) != 1 || rows[0][columnsAt] != "shard_key" {
 			return "", nil
 		}
 
-		vindex = rows[0][1]
+		name := rows[0][nameAt]
+		if vindex != "" && name != vindex { // an earlier table has another vindex
+			return "", nil
+		}
+
+		vindex = name
 	}
 
 	return vindex, nil

@@ -12,7 +12,7 @@ import (
 func (Engine) PrepareSession(
 	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
 ) (*sql.TxOptions, error) {
-	k, err := checkedKeyspace(ctx, tx.Connection, false)
+	k, err := checkedKeyspace(ctx, tx.Connection, plainTables)
 	if k == nil {
 		return opts, err
 	}
@@ -25,7 +25,7 @@ func (Engine) PrepareSession(
 func (Sharded) PrepareSession(
 	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
 ) (*sql.TxOptions, error) {
-	k, err := checkedKeyspace(ctx, tx.Connection, true)
+	k, err := checkedKeyspace(ctx, tx.Connection, shardedTables)
 	if k == nil {
 		return opts, err
 	}
@@ -104,24 +104,37 @@ func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 		return err
 	}
 
-	if !hasSettings.Bool && !k.firstShardFailed.Load() {
-		// vtgate ignores a setting that changes nothing, so this changes a variable and changes it back.
-		_, err := tx.Conn.ExecContext(ctx,
-			`SET /*vt+ QUERY_TIMEOUT_MS=1000 */ innodb_lock_wait_timeout = @@innodb_lock_wait_timeout + 1`)
-		if err == nil {
-			_, err = tx.Conn.ExecContext(ctx,
-				`SET innodb_lock_wait_timeout = @@innodb_lock_wait_timeout - 1, @inbox_has_settings = 1`)
-		}
+	if hasSettings.Bool {
+		return nil
+	}
 
-		hasSettings.Bool = err == nil
+	if !k.firstShardFailed.Load() {
+		err := makeFirstSetting(ctx, tx)
 		k.firstShardFailed.Store(err != nil)
+
+		if err == nil {
+			return nil
+		}
 	}
 
-	if !hasSettings.Bool {
-		tx.Leftovers.Add(1)
-	}
+	tx.Leftovers.Add(1) // closes the connection after the transaction
 
 	return nil
+}
+
+// makeFirstSetting gives a session its first setting, and notes that in @inbox_has_settings. vtgate ignores a setting
+// that changes nothing, so makeFirstSetting changes a variable and changes it back.
+func makeFirstSetting(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Conn.ExecContext(ctx,
+		`SET /*vt+ QUERY_TIMEOUT_MS=1000 */ innodb_lock_wait_timeout = @@innodb_lock_wait_timeout + 1`)
+	if err != nil {
+		return err
+	}
+
+	_, err = tx.Conn.ExecContext(ctx,
+		`SET innodb_lock_wait_timeout = @@innodb_lock_wait_timeout - 1, @inbox_has_settings = 1`)
+
+	return err
 }
 
 // SetUpTx checks once per keyspaceTTL that Vitess applies the isolation level of the inbox's own transactions.

@@ -10,7 +10,7 @@ import (
 
 // ListShards returns the names of the keyspace's shards, or one shard without a name if the server is not Vitess.
 func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []string, err error) {
-	k, err := checkedKeyspace(ctx, conn, true)
+	k, err := checkedKeyspace(ctx, conn, shardedTables)
 	if k == nil {
 		return []string{""}, err
 	}
@@ -32,7 +32,7 @@ func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []s
 // LocateKeys returns the name of each key's shard. It queries the vindex, see
 // https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
 func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []store.ShardKey) ([]string, error) {
-	k, err := checkedKeyspace(ctx, conn, true)
+	k, err := checkedKeyspace(ctx, conn, shardedTables)
 	if k == nil {
 		return make([]string, len(keys)), err
 	}

@@ -33,24 +33,27 @@ func (Engine) AccessRisks(ctx context.Context, tx *store.Tx) (risks []store.Sche
 	tables := inboxTables(tx.Tables)
 	revoke := `SELECT ` + revokeGrant + ` FROM ` + tables + `, ` + publicGrants
 
-	for _, check := range []struct{ name, problem, advice, fixes string }{
+	// A check has found a risk if its query returns any statements that fix the risk.
+	checks := []struct{ name, problem, advice, fixesQuery string }{
 		{
-			"row-level-security",
-			"the inbox's tables have row-level security: pg_dump fails or omits their rows " +
+			name: "row-level-security",
+			problem: "the inbox's tables have row-level security: pg_dump fails or omits their rows " +
 				"unless its role owns them or has BYPASSRLS",
-			"give the backup role BYPASSRLS, or check who has grants on the tables and run as their owner: ",
-			revoke + ` WHERE c.relrowsecurity
+			advice: "give the backup role BYPASSRLS, or check who has grants on the tables and run as their owner: ",
+			fixesQuery: revoke + ` WHERE c.relrowsecurity
 				UNION ALL SELECT format('ALTER TABLE {schema}.%I DISABLE ROW LEVEL SECURITY', c.relname)
 				FROM ` + tables + ` WHERE c.relrowsecurity`,
 		},
 		{
-			"public-access",
-			"PUBLIC, anon or authenticated has privileges on the inbox's tables",
-			"run as their owner: ",
-			revoke + ` WHERE NOT c.relrowsecurity`,
+			name:       "public-access",
+			problem:    "PUBLIC, anon or authenticated has privileges on the inbox's tables",
+			advice:     "run as their owner: ",
+			fixesQuery: revoke + ` WHERE NOT c.relrowsecurity`,
 		},
-	} {
-		fixes, err := store.Rows(ctx, tx, store.ScanValue[string], check.fixes)
+	}
+
+	for _, check := range checks {
+		fixes, err := store.Rows(ctx, tx, store.ScanValue[string], check.fixesQuery)
 		if err != nil {
 			return nil, err
 		}

@@ -223,9 +223,9 @@ func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
 		pgConnGetters.Store(driverConn.Type(), known)
 	}
 
-	if getters := known.([]reflect.Value); getters != nil {
-		conn := getters[0].Call([]reflect.Value{driverConn})
-		v = getters[1].Call(conn)[0]
+	if getters := known.(*pgxGetters); getters != nil {
+		conn := getters.conn.Call([]reflect.Value{driverConn})
+		v = getters.pgConn.Call(conn)[0]
 	}
 
 	return v
@@ -235,13 +235,16 @@ func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
 // needs these methods.
 var pgConnGetters sync.Map
 
-// findPgConnGetters returns the methods Conn and PgConn as functions of their receivers, or nil if either is missing.
-func findPgConnGetters(driverConn reflect.Type) []reflect.Value {
+// pgxGetters has the two methods of driverConn.Conn().PgConn(), as functions of their receivers.
+type pgxGetters struct{ conn, pgConn reflect.Value }
+
+// findPgConnGetters returns nil if either method is missing.
+func findPgConnGetters(driverConn reflect.Type) *pgxGetters {
 	isGetter := func(m reflect.Method) bool { return m.Func.IsValid() && m.Type.NumIn() == 1 && m.Type.NumOut() == 1 }
 
 	if conn, _ := driverConn.MethodByName("Conn"); isGetter(conn) {
 		if pgConn, _ := conn.Type.Out(0).MethodByName("PgConn"); isGetter(pgConn) {
-			return []reflect.Value{conn.Func, pgConn.Func}
+			return &pgxGetters{conn: conn.Func, pgConn: pgConn.Func}
 		}
 	}
 

@@ -64,11 +64,10 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage,
-		deleteMessages,
-		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, ledgerFields,
-		clock, due, renew, owned, finish, release,
-		lockOrder, makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, recordWithoutOutputs, recordWithOutputs,
+		storeOutputs, deleteMessage, deleteMessages, useIndexesOnce, isCurrent, useIndexes, paused, storeEvents,
+		unfinished, storeMessages, fetch, ledgerFields, clock, dueQueues, renew, owned, finish, release, lockOrder,
+		makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
 

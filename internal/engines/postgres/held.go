@@ -40,7 +40,7 @@ var (
 			WHERE (SELECT setting FROM limited) IS NOT NULL AND ` + isFree(`e.ordering_key`) + `
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
-		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
+		SELECT {keys}, ` + claimStamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
 )
 
 func columnsWithOrderingKey(e store.Event) []string {

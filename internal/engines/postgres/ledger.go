@@ -35,11 +35,11 @@ const (
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
-		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
+		SELECT {keys}, ` + claimStamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
 
 	// stamp is the transaction's id, or empty if the statement has claimed nothing. The rows that the transaction wrote
 	// have the id in xmin, cut to 32 bits.
-	stamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
+	claimStamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
 )
 
 // Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
@@ -110,7 +110,8 @@ const (
 			UPDATE {ledger} SET processed_at = now()
 			WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM owned)) IS TRUE AND {unprocessed} RETURNING key
 		)
-		SELECT {keys}, ` + stamp + ` || ` + restorePlanner + ` || {limit_idle}, ` + setLockTimeout + ` FROM processed`
+		SELECT {keys}, ` + claimStamp + ` || ` + restorePlanner + ` || {limit_idle}, ` +
+		setLockTimeout + ` FROM processed`
 
 	// useIndexesOnce changes the planner's settings for the next statement in a handler's transaction. It forces
 	// indexes, because a plan made for a small table could scan a large table. It also forces a custom plan, because a

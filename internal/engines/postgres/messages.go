@@ -47,10 +47,10 @@ const (
 // Unfinished tests whether the messages of events have to be stored again. That is so if an event has no stored
 // message, and either is unprocessed or still has outputs.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
-	return findOnRecord(ctx, tx, unfinished, keys)
+	return querySightings(ctx, tx, unfinished, keys)
 }
 
-var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+var unfinished = `SELECT ` + packSightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `,
 		` + isReplicated + `
 	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
@@ -185,13 +185,13 @@ func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) err
 	return err
 }
 
-const due = `SELECT string_agg(uuid_send(q.name), '') FROM unnest($1::uuid[]) AS q (name)
+const dueQueues = `SELECT string_agg(uuid_send(q.name), '') FROM unnest($1::uuid[]) AS q (name)
 	WHERE (SELECT true FROM {payloads} AS p WHERE p.queue = q.name AND p.due_at <= now()
 		ORDER BY p.due_at, p.seq LIMIT 1)`
 
 // Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, due, keyList(queues))
+	return tx.Keys(ctx, dueQueues, keyList(queues))
 }
 
 const (
@@ -202,8 +202,8 @@ const (
 			WHERE p.key = ANY(ARRAY(SELECT key FROM owned)) RETURNING p.key
 		)
 		SELECT {keys} FROM renewed`
-	owned = `WITH owned AS (SELECT p.key FROM {payloads} AS p WHERE {owned}) SELECT {keys} FROM owned`
-	lock  = `WITH owned AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE {owned} FOR UPDATE)
+	owned     = `WITH owned AS (SELECT p.key FROM {payloads} AS p WHERE {owned}) SELECT {keys} FROM owned`
+	lockOwned = `WITH owned AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE {owned} FOR UPDATE)
 		SELECT {keys} FROM owned`
 )
 
@@ -225,7 +225,7 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 
 // Lock locks messages that are leased with these tokens.
 func (Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
-	return tx.Keys(ctx, lock, tokenList(tokens)...)
+	return tx.Keys(ctx, lockOwned, tokenList(tokens)...)
 }
 
 // HasMessage reports whether a message is stored.

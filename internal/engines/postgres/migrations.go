@@ -18,21 +18,29 @@ var files embed.FS
 
 // Migrations returns the embedded migrations, adapted to the layout.
 func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migration, error) {
-	by := ""
+	partitionBy := ""
 	if layout.Period > 0 {
-		by = " PARTITION BY RANGE (key)"
+		partitionBy = " PARTITION BY RANGE (key)"
 	}
 
 	migrations, err := schema.ReadMigrations(files, func(text string) string {
-		return t.Fill(strings.ReplaceAll(text, "{partition_by}", by))
+		return t.Fill(strings.ReplaceAll(text, "{partition_by}", partitionBy))
 	})
 	if err != nil {
 		return nil, err
 	}
 
+	migrations[0].Statements = e.adaptFirstMigration(t, layout, migrations[0].Statements)
+
+	return migrations, nil
+}
+
+// adaptFirstMigration adds the schema, the first partitions and row-level security to migration 1, as far as they are
+// wanted.
+func (e Engine) adaptFirstMigration(t store.Tables, layout schema.Layout, released []string) []string {
 	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it
 	// off, since SQL cannot tell a new database from a database whose owner relies on it.
-	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool {
+	first := slices.DeleteFunc(released, func(s string) bool {
 		return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY")
 	})
 
@@ -43,13 +51,13 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 
 	if layout.Period > 0 {
 		first = append(first,
-			fillRange(t, store.Range{}, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
+			fillPartitionSQL(t, noPartition, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
 
 		for _, r := range t.RangesAround(time.Now(), layout.Period) {
 			first = append(first,
-				fillRange(t, r,
+				fillPartitionSQL(t, r,
 					`CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
-				fillRange(t, r, processedIndex))
+				fillPartitionSQL(t, r, processedIndex))
 		}
 	}
 
@@ -57,9 +65,7 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 		first = append(first, e.EnableRowSecurity(t))
 	}
 
-	migrations[0].Statements = first
-
-	return migrations, nil
+	return first
 }
 
 // LockMigrations takes one lock for all inboxes of the database, since two of them may create the same schema. The

@@ -13,7 +13,7 @@ import (
 // Partitions lists the ledger's partitions, and keeps other sessions from dropping partitions until the transaction
 // ends.
 func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, error) {
-	if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
+	if err := execPartitionSQL(ctx, tx, noPartition, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
 		return nil, err
 	}
 
@@ -59,7 +59,7 @@ func (Engine) Describe(
 	}
 
 	// The ORDER BY forces the index of unprocessed events.
-	unprocessed, err = askAboutRange(ctx, tx, p.Range,
+	unprocessed, err = askPartitionSQL(ctx, tx, p.Range,
 		`SELECT true FROM {ledger} WHERE `+within+` AND processed_at IS NULL ORDER BY received_at, key LIMIT 1`)
 	if err != nil || !p.Bounded {
 		return unprocessed, 0, err
@@ -70,7 +70,7 @@ func (Engine) Describe(
 	}
 
 	// The rows on the last pages are among the newest. The index finds any newer rows.
-	newest, err = store.Get[store.Time](ctx, tx, fillRange(tx.Tables, p.Range, `WITH size AS (
+	newest, err = store.Get[store.Time](ctx, tx, fillPartitionSQL(tx.Tables, p.Range, `WITH size AS (
 			SELECT pg_catalog.pg_relation_size('{partition}') / current_setting('block_size')::bigint AS pages
 		), last AS MATERIALIZED (
 			SELECT max(processed_at) AS at FROM {ledger} WHERE `+inRange+` AND ctid = ANY(ARRAY(

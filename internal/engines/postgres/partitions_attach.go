@@ -17,7 +17,7 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 		const isPartitioned = `SELECT relkind = 'p' FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass`
 
 		// Check without a lock first, so that nobody waits if there is nothing to do.
-		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
+		if partitioned, err := askPartitionSQL(ctx, tx, noPartition, isPartitioned); err != nil || partitioned {
 			return err
 		}
 
@@ -25,17 +25,28 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			return err
 		}
 
-		if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`); err != nil {
+		if err := execPartitionSQL(ctx, tx, noPartition,
+			`LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`); err != nil {
 			return err
 		}
 
 		// Another process may have partitioned the ledger meanwhile.
-		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
+		if partitioned, err := askPartitionSQL(ctx, tx, noPartition, isPartitioned); err != nil || partitioned {
 			return err
 		}
 
-		// Views, triggers and foreign keys would stay with the old table, which becomes the default partition.
-		user, err := store.Get[sql.NullString](ctx, tx, `SELECT (
+		if err := refuseDependents(ctx, tx); err != nil {
+			return err
+		}
+
+		return replaceLedger(ctx, tx)
+	})
+}
+
+// refuseDependents fails if a view, a trigger or a foreign key depends on the ledger. It would stay with the old table,
+// which becomes the default partition.
+func refuseDependents(ctx context.Context, tx *store.Tx) error {
+	dependent, err := store.Get[sql.NullString](ctx, tx, `SELECT (
 			SELECT 'the view ' || r.ev_class::regclass
 			FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_rewrite AS r ON r.oid = d.objid
 			WHERE d.refobjid = '{ledger}'::regclass AND d.classid = 'pg_rewrite'::regclass
@@ -44,47 +55,54 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			UNION ALL SELECT 'the foreign key ' || conname || ' of ' || conrelid::regclass FROM pg_catalog.pg_constraint
 			WHERE confrelid = '{ledger}'::regclass
 			LIMIT 1)`)
-		if err != nil {
-			return err
-		}
+	if err != nil {
+		return err
+	}
 
-		if user.Valid {
-			return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md",
-				user.String)
-		}
+	if dependent.Valid {
+		return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md",
+			dependent.String)
+	}
 
-		rights, err := copyRightsStatements(ctx, tx)
-		if err != nil {
-			return err
-		}
+	return nil
+}
 
-		names := strings.NewReplacer(
-			"{:default}", store.Quote(tx.Tables.Default().Name),
-			"{:pkey}", store.Quote(tx.Tables.Ledger.Name+"_pkey"),
-			"{:default_pkey}", store.Quote(tx.Tables.Default().Name+"_pk"),
-			"{:default_un}", store.Quote(tx.Tables.Default().Name+"_un"),
-			"{:default_ut}", store.Quote(tx.Tables.Default().Name+"_ut"),
-		)
+// replaceLedger renames the ledger and its indexes, creates a partitioned ledger with the same names and rights, and
+// attaches the old table as its default partition.
+func replaceLedger(ctx context.Context, tx *store.Tx) error {
+	rights, err := copyRightsStatements(ctx, tx)
+	if err != nil {
+		return err
+	}
 
-		for _, statement := range slices.Concat([]string{
-			`ALTER TABLE {ledger} RENAME TO {:default}`,
-			`ALTER TABLE {default} RENAME CONSTRAINT {:pkey} TO {:default_pkey}`,
-			`ALTER INDEX {unprocessed} RENAME TO {:default_un}`,
-			`ALTER INDEX {untimed} RENAME TO {:default_ut}`,
-			`CREATE TABLE {ledger} (LIKE {default} INCLUDING DEFAULTS, CONSTRAINT {:pkey} PRIMARY KEY (key))
+	names := strings.NewReplacer(
+		"{:default}", store.Quote(tx.Tables.Default().Name),
+		"{:pkey}", store.Quote(tx.Tables.Ledger.Name+"_pkey"),
+		"{:default_pkey}", store.Quote(tx.Tables.Default().Name+"_pk"),
+		"{:default_un}", store.Quote(tx.Tables.Default().Name+"_un"),
+		"{:default_ut}", store.Quote(tx.Tables.Default().Name+"_ut"),
+	)
+
+	statements := []string{
+		`ALTER TABLE {ledger} RENAME TO {:default}`,
+		`ALTER TABLE {default} RENAME CONSTRAINT {:pkey} TO {:default_pkey}`,
+		`ALTER INDEX {unprocessed} RENAME TO {:default_un}`,
+		`ALTER INDEX {untimed} RENAME TO {:default_ut}`,
+		`CREATE TABLE {ledger} (LIKE {default} INCLUDING DEFAULTS, CONSTRAINT {:pkey} PRIMARY KEY (key))
 			PARTITION BY RANGE (key)`,
-			`CREATE INDEX {:unprocessed} ON {ledger} (received_at, key) WHERE processed_at IS NULL`,
-			`CREATE INDEX {:untimed} ON {ledger} (processed_at, key) WHERE {is_untimed}`,
-			`ALTER TABLE {ledger} ATTACH PARTITION {default} DEFAULT`,
-			protectLike("{ledger}", "{default}"),
-		}, rights) {
-			if err := execOnRange(ctx, tx, store.Range{}, names.Replace(statement)); err != nil {
-				return err
-			}
-		}
+		`CREATE INDEX {:unprocessed} ON {ledger} (received_at, key) WHERE processed_at IS NULL`,
+		`CREATE INDEX {:untimed} ON {ledger} (processed_at, key) WHERE {is_untimed}`,
+		`ALTER TABLE {ledger} ATTACH PARTITION {default} DEFAULT`,
+		protectLike("{ledger}", "{default}"),
+	}
 
-		return nil
-	})
+	for _, statement := range slices.Concat(statements, rights) {
+		if err := execPartitionSQL(ctx, tx, noPartition, names.Replace(statement)); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // copyRightsStatements returns statements that give a new ledger the owner, privileges, publications and policies of

@@ -15,33 +15,40 @@ import (
 func (Engine) EmptyPartition(
 	ctx context.Context, run store.Run, p store.Partition, before store.Time,
 ) (emptied bool, err error) {
-	var empty bool
+	var wasEmpty bool
 
-	emptied, err = runIfDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
-		err = execOnRange(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`)
-		if err == nil {
-			empty, err = askAboutRange(ctx, tx, p.Range, isEmpty)
-		}
+	emptied, err = runIfDue(ctx, run, p.Range, removal{
+		isDue: func(tx *store.Tx) (due bool, err error) {
+			if err := execPartitionSQL(ctx, tx, p.Range, indexNewPages); err != nil {
+				return false, err
+			}
 
-		if err == nil && !empty {
-			due, err = isForgettable(ctx, tx, p.Range, before)
-		}
+			wasEmpty, err = askPartitionSQL(ctx, tx, p.Range, isEmpty)
+			if err != nil || wasEmpty {
+				return false, err
+			}
 
-		return due, err
-	}, `TRUNCATE ONLY {partition}`, lockPartition)
-	if err != nil || (!emptied && !empty) {
+			return hasExpired(ctx, tx, p.Range, before)
+		},
+		locks:     []string{lockPartition},
+		statement: `TRUNCATE ONLY {partition}`,
+	})
+
+	isEmptyNow := emptied || wasEmpty
+	if err != nil || !isEmptyNow {
 		return false, err
 	}
 
-	return emptied, deleteLeftOver(ctx, run, p.Range)
+	return emptied, deleteOrphanedOutputs(ctx, run, p.Range)
 }
 
 // DropPartition drops a partition if it is empty. It briefly needs an exclusive lock on the ledger.
 func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partition) error {
-	_, err := runIfDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) {
-		return askAboutRange(ctx, tx, p.Range, isEmpty)
-	},
-		`DROP TABLE {partition}`, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition)
+	_, err := runIfDue(ctx, run, p.Range, removal{
+		isDue:     func(tx *store.Tx) (bool, error) { return askPartitionSQL(ctx, tx, p.Range, isEmpty) },
+		locks:     []string{`LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition},
+		statement: `DROP TABLE {partition}`,
+	})
 
 	return err
 }
@@ -49,20 +56,24 @@ func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partitio
 const (
 	isEmpty       = `SELECT NOT EXISTS (SELECT FROM {partition})`
 	lockPartition = `LOCK TABLE ONLY {partition} IN ACCESS EXCLUSIVE MODE`
+
+	// indexNewPages adds a partition's newest pages to its BRIN index, in which hasExpired looks for recently processed
+	// events. Otherwise only VACUUM would add them.
+	indexNewPages = `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`
 )
+
+// removal is a statement that empties or drops a partition.
+type removal struct {
+	isDue     func(tx *store.Tx) (bool, error) // reports whether the statement should run
+	locks     []string                         // the LOCK statements that precede it
+	statement string
+}
 
 // runIfDue runs a statement on a partition if isDue returns true. It calls isDue twice: first without locks, so that
 // nobody waits needlessly, and then under the locks, with a short timeout.
-func runIfDue(
-	ctx context.Context,
-	run store.Run,
-	r store.Range,
-	isDue func(tx *store.Tx) (bool, error),
-	statement string,
-	locks ...string,
-) (due bool, err error) {
+func runIfDue(ctx context.Context, run store.Run, r store.Range, action removal) (due bool, err error) {
 	look := func(tx *store.Tx) (err error) {
-		due, err = isDue(tx)
+		due, err = action.isDue(tx)
 
 		return err
 	}
@@ -73,7 +84,7 @@ func runIfDue(
 	}
 
 	err = run(ctx, shortStatements, func(tx *store.Tx) error {
-		if err := execOnRange(ctx, tx, r, locks...); err != nil {
+		if err := execPartitionSQL(ctx, tx, r, action.locks...); err != nil {
 			return err
 		}
 
@@ -81,7 +92,7 @@ func runIfDue(
 			return err
 		}
 
-		return execOnRange(ctx, tx, r, statement)
+		return execPartitionSQL(ctx, tx, r, action.statement)
 	})
 
 	return due && err == nil, err
@@ -90,11 +101,11 @@ func runIfDue(
 // isForgettable reports whether all events of a partition were processed before the cutoff, and none has a stored
 // message or outputs that wait to be published. The age of the partition does not suffice: a backlog of old events that
 // was processed today must stay on record.
-func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
-	keeps, err := askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
+func hasExpired(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
+	mustKeep, err := askPartitionSQL(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
 		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
 		OR EXISTS (SELECT FROM {outputs} WHERE waits_since IS NOT NULL AND (`+inRange+`) IS TRUE)`)
-	if err != nil || keeps {
+	if err != nil || mustKeep {
 		return false, err
 	}
 
@@ -102,17 +113,17 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 		return false, err
 	}
 
-	keeps, err = askAboutRange(ctx, tx, r,
+	mustKeep, err = askPartitionSQL(ctx, tx, r,
 		`SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+timeFromMicros("$1")+`)`,
 		int64(before))
 
-	return err == nil && !keeps, err
+	return err == nil && !mustKeep, err
 }
 
 // deleteLeftOver deletes the outputs of events that are no longer on record. An event that was processed again
 // meanwhile is on record, and keeps its new outputs. Each transaction deletes rows that are adjacent in the index, so
 // that whole pages become empty and can be reused. [Engine.PurgeSteps] deletes the remaining steps.
-func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
+func deleteOrphanedOutputs(ctx context.Context, run store.Run, r store.Range) error {
 	const batch = 1000
 
 	cursor := r.From
@@ -120,7 +131,8 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 	for done := false; !done; {
 		err := run(ctx, longStatements, func(tx *store.Tx) error {
 			found, err := tx.Keys(ctx,
-				fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
+				fillPartitionSQL(tx.Tables, r,
+					`SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
 				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
 			done = len(found) == 0
 			if err != nil || done {
@@ -131,7 +143,7 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 			cursor = slices.MaxFunc(list, identity.Key.Compare)
 
 			// A statement of its own, so that it sees events committed before these rows were locked.
-			return tx.Run(ctx, fillRange(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
+			return tx.Run(ctx, fillPartitionSQL(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
 				AND key NOT IN (SELECT key FROM {partition} WHERE key = ANY($1::uuid[]))`), keyList(list))
 		})
 		if err != nil {

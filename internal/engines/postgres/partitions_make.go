@@ -24,7 +24,7 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 
 	for done := false; !done && err == nil; {
 		err = run(ctx, shortStatements, func(tx *store.Tx) (err error) {
-			dropConstraint = fillRange(tx.Tables, store.Range{}, openDefault)
+			dropConstraint = fillPartitionSQL(tx.Tables, noPartition, dropConstraintSQL)
 			done, err = runNextStep(ctx, tx, ranges)
 
 			return err
@@ -54,13 +54,21 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 // step is one transaction of MakePartitions. The order is close (add the constraint), validate, attach (once per
 // partition) and open (drop the constraint).
 type step struct {
-	name       string
-	partition  store.Range
+	kind       stepKind
+	partition  store.Range // the partition that attachPartition creates
 	statements []string
 }
 
-// noStep is the name of the zero step, which means that there is nothing to do.
-const noStep = ""
+type stepKind int
+
+// The kinds of steps, in their order.
+const (
+	nothingToDo stepKind = iota
+	addConstraint
+	validateConstraint
+	attachPartition
+	removeConstraint
+)
 
 // runNextStep runs the next step of MakePartitions. It plans the step without locks first, so that nobody waits if
 // there is nothing to do. If the plan differs once it has the locks, another process has run the step, and the caller
@@ -68,7 +76,7 @@ const noStep = ""
 func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done bool, err error) {
 	// Planning takes a shared lock on the default partition, which the holder of the maintenance lock may need
 	// exclusively. Rolling back to the savepoint releases the shared lock before the wait.
-	if err := execOnRange(ctx, tx, store.Range{}, `SAVEPOINT look`); err != nil {
+	if err := execPartitionSQL(ctx, tx, noPartition, `SAVEPOINT look`); err != nil {
 		return false, err
 	}
 
@@ -77,11 +85,11 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 		return false, err
 	}
 
-	if planned.name == noStep {
+	if planned.kind == nothingToDo {
 		return true, nil
 	}
 
-	if err := execOnRange(ctx, tx, store.Range{}, `ROLLBACK TO SAVEPOINT look`); err != nil {
+	if err := execPartitionSQL(ctx, tx, noPartition, `ROLLBACK TO SAVEPOINT look`); err != nil {
 		return false, err
 	}
 
@@ -90,72 +98,96 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 		return false, err
 	}
 
-	if planned.name == "close" { // no event of the periods may arrive between the check and the constraint
-		if err := execOnRange(ctx, tx, store.Range{},
+	if planned.kind == addConstraint { // no event of the periods may arrive between the check and the constraint
+		if err := execPartitionSQL(ctx, tx, noPartition,
 			`LOCK TABLE ONLY {default} IN ACCESS EXCLUSIVE MODE`); err != nil {
 			return false, err
 		}
 	}
 
 	next, err := nextStep(ctx, tx, ranges)
-	if err == nil && next.name == planned.name {
-		err = execOnRange(ctx, tx, next.partition, next.statements...)
+	if err == nil && next.kind == planned.kind {
+		err = execPartitionSQL(ctx, tx, next.partition, next.statements...)
 	}
 
 	return false, err
 }
 
-// nextStep derives the next step from the catalog. The constraint's comment lists the partitions that it covers.
-func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next step, err error) {
+// nextStep derives the next step from the catalog.
+func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (step, error) {
 	missing, err := missingRanges(ctx, tx, ranges)
 	if err != nil {
-		return next, err
+		return step{}, err
 	}
 
-	var (
-		closed, validated bool
-		names             string
-	)
-
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		closed = true
-
-		return rows.Scan(&names, &validated)
-	}, fillRange(tx.Tables, store.Range{}, `SELECT COALESCE(obj_description(oid, 'pg_constraint'), ''), convalidated
-		FROM pg_catalog.pg_constraint WHERE conrelid = '{default}'::regclass AND conname = 'partitions_being_made'`))
+	c, err := readConstraint(ctx, tx)
+	if err != nil {
+		return step{}, err
+	}
 
 	switch {
-	case err != nil || (len(missing) == 0 && !closed):
-		return next, err
+	case len(missing) == 0 && !c.exists:
+		return step{kind: nothingToDo}, nil
 	case len(missing) == 0:
-		return step{"open", store.Range{}, []string{openDefault}}, nil
-	case !strings.Contains(names, missing[0].Name) || (!validated && names < ranges[0].Name):
-		// The constraint must be added or replaced in two cases. First, it is missing or does not cover the next
-		// partition. Second, it is not validated and begins before the first range (the names sort by time): a dead
-		// process has left it for periods that may have begun. A validated constraint is kept in the second case,
-		// because the remaining steps are quick.
-		names = ""
-		for _, r := range missing {
-			names += r.Name + " "
-		}
-
-		return step{"close", store.Range{}, []string{
-			`ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made,
-				ADD CONSTRAINT partitions_being_made CHECK (` + outsideRanges(missing) + `) NOT VALID`,
-			`COMMENT ON CONSTRAINT partitions_being_made ON {default} IS '` + names + `'`,
-		}}, nil
-	case !validated:
-		return step{"validate", store.Range{}, []string{
+		return step{kind: removeConstraint, statements: []string{dropConstraintSQL}}, nil
+	case !c.covers(missing[0]) || c.isAbandoned(ranges[0]):
+		return step{kind: addConstraint, statements: addConstraintStatements(missing)}, nil
+	case !c.validated:
+		return step{kind: validateConstraint, statements: []string{
 			`SET LOCAL statement_timeout = 0`, `ALTER TABLE {default} VALIDATE CONSTRAINT partitions_being_made`,
 		}}, nil
 	default:
-		return step{"attach", missing[0], []string{
+		return step{kind: attachPartition, partition: missing[0], statements: []string{
 			`CREATE TABLE {partition} (LIKE {ledger} INCLUDING ALL)`,
 			giveToOwner,
 			protectLike("{partition}", "{ledger}"),
 			processedIndex,
 			`ALTER TABLE {ledger} ATTACH PARTITION {partition} FOR VALUES FROM ('{from}') TO ('{to}')`,
 		}}, nil
+	}
+}
+
+// constraint is the state of partitions_being_made, the constraint on the default partition.
+type constraint struct {
+	exists     bool
+	validated  bool
+	partitions string // the constraint's comment: the names of the partitions that it covers, oldest first
+}
+
+func readConstraint(ctx context.Context, tx *store.Tx) (c constraint, err error) {
+	const query = `SELECT COALESCE(obj_description(oid, 'pg_constraint'), ''), convalidated
+		FROM pg_catalog.pg_constraint WHERE conrelid = '{default}'::regclass AND conname = 'partitions_being_made'`
+
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		c.exists = true
+
+		return rows.Scan(&c.partitions, &c.validated)
+	}, fillPartitionSQL(tx.Tables, noPartition, query))
+
+	return c, err
+}
+
+// covers reports whether the constraint exists and keeps the events of r out of the default partition.
+func (c constraint) covers(r store.Range) bool { return strings.Contains(c.partitions, r.Name) }
+
+// isAbandoned reports whether the constraint is not validated and begins before the first wanted range. A dead process
+// has then left it for periods that may have begun, so it has to be replaced. A validated constraint is kept even in
+// that case, because the remaining steps are quick.
+func (c constraint) isAbandoned(first store.Range) bool {
+	return !c.validated && c.partitions < first.Name // the names sort by time
+}
+
+// addConstraintStatements returns the statements that add or replace the constraint, so that it covers the ranges.
+func addConstraintStatements(ranges []store.Range) []string {
+	names := ""
+	for _, r := range ranges {
+		names += r.Name + " "
+	}
+
+	return []string{
+		`ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made,
+				ADD CONSTRAINT partitions_being_made CHECK (` + outsideRanges(ranges) + `) NOT VALID`,
+		`COMMENT ON CONSTRAINT partitions_being_made ON {default} IS '` + names + `'`,
 	}
 }
 
@@ -175,7 +207,7 @@ func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (mis
 		return nil, err
 	}
 
-	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillRange(tx.Tables, store.Range{},
+	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillPartitionSQL(tx.Tables, noPartition,
 		`SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
 		WHERE to_regclass(r.name) IS NULL
 			AND (SELECT true FROM ONLY {default} AS d WHERE d.key >= r.first AND d.key < r.next LIMIT 1) IS NULL
@@ -190,3 +222,14 @@ func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (mis
 
 	return missing, nil
 }
+
+const (
+	// openDefault lets the default partition accept all events again; see MakePartitions for the constraint.
+	dropConstraintSQL = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
+	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
+	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
+		FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass); END $$`
+	// processedIndex makes a small index, a few bytes per megabyte of the partition. It finds events that were
+	// processed lately, since rows are written roughly in the order of processed_at.
+	processedIndex = `CREATE INDEX IF NOT EXISTS {processed} ON {partition} USING brin (processed_at) WITH (pages_per_range = 32)`
+)

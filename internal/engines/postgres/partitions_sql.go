@@ -46,13 +46,13 @@ func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) er
 
 	const limit = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
 
-	return execOnRange(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"),
+	return execPartitionSQL(ctx, tx, noPartition, fmt.Sprintf(limit, "1min", "0"),
 		`LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
 		fmt.Sprintf(limit, lock, statement))
 }
 
 // fillRange replaces the placeholders for a partition, and those for tables.
-func fillRange(t store.Tables, r store.Range, statement string) string {
+func fillPartitionSQL(t store.Tables, r store.Range, statement string) string {
 	return t.Fill(strings.NewReplacer(
 		"{partition}", t.Partition(r.Name).String(), "{default}", t.Default().String(),
 		"{processed}", store.Quote(strings.Replace(r.Name, t.Ledger.Name+"_p_", t.Ledger.Name+"_b_", 1)),
@@ -61,9 +61,9 @@ func fillRange(t store.Tables, r store.Range, statement string) string {
 }
 
 // execOnRange runs statements after filling in the placeholders of a partition.
-func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
+func execPartitionSQL(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
 	for _, statement := range statements {
-		if err := tx.Run(ctx, fillRange(tx.Tables, r, statement)); err != nil {
+		if err := tx.Run(ctx, fillPartitionSQL(tx.Tables, r, statement)); err != nil {
 			return fmt.Errorf("%.60s: %w", statement, err)
 		}
 	}
@@ -72,18 +72,12 @@ func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ..
 }
 
 // askAboutRange runs a boolean query after filling in the placeholders of a partition.
-func askAboutRange(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
-	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
+func askPartitionSQL(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
+	return store.Get[bool](ctx, tx, fillPartitionSQL(tx.Tables, r, question), args...)
 }
 
-const (
-	inRange = `key >= '{from}' AND key < '{to}'`
-	// openDefault lets the default partition accept all events again; see MakePartitions for the constraint.
-	openDefault = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
-	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
-	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
-		FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass); END $$`
-	// processedIndex makes a small index, a few bytes per megabyte of the partition. It finds events that were
-	// processed lately, since rows are written roughly in the order of processed_at.
-	processedIndex = `CREATE INDEX IF NOT EXISTS {processed} ON {partition} USING brin (processed_at) WITH (pages_per_range = 32)`
-)
+// inRange is true for the keys that belong in a partition.
+const inRange = `key >= '{from}' AND key < '{to}'`
+
+// noPartition is the range for statements that name only {ledger} or {default}.
+var noPartition store.Range

@@ -11,9 +11,9 @@ import (
 
 // These statements avoid EXISTS, with which the planner would keep a generic plan that locks all partitions.
 const (
-	known = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated +
+	recordWithoutOutputs = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated +
 		` FROM {ledger} WHERE key = $1`
-	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0),
+	recordWithOutputs = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0),
 			(SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + `
 		FROM {ledger} WHERE key = $1`
 )
@@ -21,9 +21,9 @@ const (
 // Record reads the ledger and the outputs in one statement, so that the result is consistent even while the event is
 // being purged.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (r store.Record, err error) {
-	statement := known
+	statement := recordWithoutOutputs
 	if outputs {
-		statement = record
+		statement = recordWithOutputs
 	}
 
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
@@ -35,7 +35,8 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return r, err
 }
 
-var processed = `SELECT ` + sightings(`l.processed_at IS NOT NULL`) + `, ` + restorePlanner + ` || ` + isReplicated + `
+var processed = `SELECT ` + packSightings(`l.processed_at IS NOT NULL`) + `, ` + restorePlanner +
+	` || ` + isReplicated + `
 	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
 // Processed tests whether events are processed.
@@ -44,18 +45,18 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 		return nil, err
 	}
 
-	return findOnRecord(ctx, tx, processed, keys)
+	return querySightings(ctx, tx, processed, keys)
 }
 
 // sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow
 // with many rows.
-func sightings(condition string) string {
+func packSightings(condition string) string {
 	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition +
 		`) IS TRUE), '')`
 }
 
 // findOnRecord runs a statement that returns sightings and isReplicated, and stores the latter in tx.Replicated.
-func findOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Sightings, error) {
+func querySightings(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Sightings, error) {
 	const fingerprintAt, conditionAt, size = 16, 20, 21
 
 	var packed []byte

@@ -47,7 +47,8 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	}
 
 	err = tx.SendOnConn(insert, func(driverConn any, insert string) (err error) {
-		if status := statusOf(driverConn); status == nil || status() != inTransaction { // database/sql has rolled back
+		status := statusOf(driverConn)
+		if status == nil || status() != inTransaction { // database/sql has rolled back
 			return cmp.Or(ctx.Err(), sql.ErrTxDone)
 		}
 

@@ -24,7 +24,7 @@ func keyList(keys []identity.Key) any {
 	return list(keys, func(key identity.Key) []string { return []string{key.Hex()} })
 }
 
-func columns(e store.Event) []string {
+func eventColumns(e store.Event) []string {
 	return []string{
 		e.Key.Hex(),
 		identity.Printable(e.Consumer),
@@ -42,4 +42,4 @@ func tokenList(tokens []store.Token) any {
 }
 
 // moment converts the second argument from microseconds since 1970 to the ledger's text format.
-const moment = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`
+const secondArgumentAsTime = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`

@@ -103,19 +103,23 @@ type commitGuard = atomic.Pointer[atomic.Bool]
 
 // guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the
 // connection is closed, so each connection gets a single hook, which keeps the guard alive.
-var guards sync.Map
+var commitGuards sync.Map
 
 func guardOf(driverConn any) *commitGuard {
-	if known, ok := guards.Load(driverConn); ok {
+	if known, ok := commitGuards.Load(driverConn); ok {
 		if guard := known.(weak.Pointer[commitGuard]).Value(); guard != nil {
 			return guard
 		}
 	}
 
 	guard := new(commitGuard)
-	guards.Store(driverConn, weak.Make(guard))
-	runtime.AddCleanup(guard, guards.Delete, driverConn)
-	registerCommitHook(driverConn, func() bool { return guard.Load().Load() })
+	commitGuards.Store(driverConn, weak.Make(guard))
+	runtime.AddCleanup(guard, commitGuards.Delete, driverConn)
+	registerCommitHook(driverConn, func() bool {
+		mayCommit := guard.Load()
+
+		return mayCommit.Load()
+	})
 
 	return guard
 }

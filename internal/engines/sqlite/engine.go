@@ -57,11 +57,10 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record,
-		storeOutputs, storeWaiting, deleteMessages,
-		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished,
-		release, makeDue,
-		claimOneUnlessHeld, claimManyUnlessHeld,
+		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, recordWithoutOutputs,
+		recordWithOutputs, storeOutputs, storeWaiting, deleteMessages, storeEvents, unfinished, storeMessages, fetch,
+		dueQueues, paused, renew, finish, recordFinished, deletePublished, release, makeDue, claimOneUnlessHeld,
+		claimManyUnlessHeld,
 	}
 }
 

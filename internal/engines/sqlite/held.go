@@ -24,7 +24,7 @@ var (
 )
 
 func columnsWithOrderingKey(e store.Event) []string {
-	return append(columns(e), strconv.FormatInt(int64(e.UnlessHeld), 10))
+	return append(eventColumns(e), strconv.FormatInt(int64(e.UnlessHeld), 10))
 }
 
 // HeldQuery returns a statement that finds the held keys.

@@ -21,7 +21,7 @@ const (
 
 // Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
-	c := columns(e)
+	c := eventColumns(e)
 	statement := claimOne
 	args := []any{e.Key[:], c[1], c[2], c[3], c[4]}
 
@@ -40,7 +40,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 // ClaimBatch records events as processed, except those that are on record or whose ordering keys are held.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	statement := claimMany
-	row := columns
+	row := eventColumns
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
 		statement = claimManyUnlessHeld
 		row = columnsWithOrderingKey

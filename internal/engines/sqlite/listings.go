@@ -16,7 +16,7 @@ func (Engine) Page(
 	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE processed_at IS NULL
-			AND (received_at, key) > (`+moment+`, ?1)
+			AND (received_at, key) > (`+secondArgumentAsTime+`, ?1)
 			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY received_at, key LIMIT ?3`, after.Key[:], int64(after.At), limit)
 	case operator.Unpublished:

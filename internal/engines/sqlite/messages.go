@@ -26,7 +26,7 @@ const (
 
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	fresh, err := tx.Keys(ctx, storeEvents, list(events, columns))
+	fresh, err := tx.Keys(ctx, storeEvents, list(events, eventColumns))
 	if err != nil {
 		return nil, err
 	}
@@ -111,12 +111,12 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
-const due = `SELECT unhex({0}) FROM json_each(?1) AS r
+const dueQueues = `SELECT unhex({0}) FROM json_each(?1) AS r
 	WHERE EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.queue = unhex({0}) AND p.due_at <= {now})`
 
 // Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, due, keyList(queues))
+	return tx.Keys(ctx, dueQueues, keyList(queues))
 }
 
 const renew = `UPDATE {payloads} AS p SET due_at = {now} + ?2 FROM json_each(?1) AS r WHERE {owned} RETURNING key`

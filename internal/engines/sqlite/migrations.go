@@ -28,11 +28,16 @@ func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	}
 
 	found, err := schema.ReadCatalog(ctx, tx, e)
-	if err == nil && (found.Version < all[len(all)-1].Version || !found.IsComplete()) {
-		err = tx.Run(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
+	if err != nil {
+		return err
 	}
 
-	return err
+	latest := all[len(all)-1].Version
+	if found.Version >= latest && found.IsComplete() {
+		return nil
+	}
+
+	return tx.Run(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
 }
 
 // ApplyStatement runs the statement as it is.

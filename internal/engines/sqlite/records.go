@@ -8,18 +8,19 @@ import (
 )
 
 const (
-	known  = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, NULL FROM {ledger} AS l WHERE key = ?1`
-	record = `SELECT processed_at IS NOT NULL, ` + fingerprint +
+	recordWithoutOutputs = `SELECT processed_at IS NOT NULL, ` + fingerprint +
+		`, NULL FROM {ledger} AS l WHERE key = ?1`
+	recordWithOutputs = `SELECT processed_at IS NOT NULL, ` + fingerprint +
 		`, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
 )
 
 // Record reads the ledger and the outputs in one statement.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
 	if outputs {
-		return tx.Record(ctx, record, key[:])
+		return tx.Record(ctx, recordWithOutputs, key[:])
 	}
 
-	return tx.Record(ctx, known, key[:])
+	return tx.Record(ctx, recordWithoutOutputs, key[:])
 }
 
 // Processed tests whether events are processed.

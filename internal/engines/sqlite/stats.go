@@ -61,7 +61,7 @@ func (Engine) Counts(
 			`SELECT l.consumer, count(*), max({ms:processed_at}) * 1000
 			FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
 				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch')
-				AND processed_at < `+moment+`
+				AND processed_at < `+secondArgumentAsTime+`
 				ORDER BY processed_at, key LIMIT ?3) AS l GROUP BY l.consumer`, int64(s.From), int64(s.To), limit)
 		if err != nil {
 			return nil, err

@@ -43,7 +43,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
 // its outputs wait to be published.
-const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
+const purgeable = `l.processed_at < ` + secondArgumentAsTime +
+	` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
 	AND (SELECT w.waits_since FROM {waiting} AS w WHERE w.key = l.key) IS NULL`
 
 // ScanExpiredByKey tests the next events whose keys contain a time, which are the keys below x'80'. It reads the
@@ -63,7 +64,7 @@ func (Engine) ScanExpiredByTime(
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition,
 		`SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l
-		WHERE l.key >= x'80' AND l.processed_at < `+moment+`
+		WHERE l.key >= x'80' AND l.processed_at < `+secondArgumentAsTime+`
 		AND (l.processed_at, l.key) > (strftime('%Y-%m-%d %H:%M:%f', CAST(?3 AS INTEGER) / 1000000.0, 'unixepoch'), ?1)
 		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
 }
