@@ -16,7 +16,8 @@ func Usable(err error) (usable error) {
 		}
 	}()
 
-	if err != nil && !errors.Is(err, errNone) { // errors.Is calls the Is and Unwrap methods of every wrapped error
+	// These calls only provoke the panic. errors.Is calls the Is and Unwrap methods of every wrapped error.
+	if err != nil && !errors.Is(err, errNone) {
 		_ = err.Error()
 	}
 
@@ -29,7 +30,10 @@ var errNone = errors.New("none")
 // LastError returns the text of an error in a form that can be stored. A long text loses its middle, because the root
 // cause of a wrapped error comes last.
 func LastError(err error) string {
-	const tail = MaxLastError / 2
+	const (
+		tail = MaxLastError / 2
+		head = MaxLastError - tail - len(ellipsis)
+	)
 
 	text := err.Error()
 	if len(text) > 2*MaxLastError { // bounds the cost of escaping
@@ -44,7 +48,7 @@ func LastError(err error) string {
 		return text
 	}
 
-	return strings.ToValidUTF8(text[:MaxLastError-tail-len(ellipsis)]+ellipsis+text[len(text)-tail:], "")
+	return strings.ToValidUTF8(text[:head]+ellipsis+text[len(text)-tail:], "")
 }
 
 // unescapeQuotes undoes the escaping of quotes and backslashes, so that a search finds a text whether or not its error

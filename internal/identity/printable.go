@@ -23,13 +23,13 @@ func printableUpTo(s string, limit int) string {
 	}
 
 	quoted := strconv.Quote(s[:min(len(s), limit)])
-	quoted = quoted[1 : len(quoted)-1]
+	escaped := quoted[1 : len(quoted)-1]
 
-	if len(s) <= limit && len(quoted) <= limit {
-		return quoted
+	if len(s) <= limit && len(escaped) <= limit {
+		return escaped
 	}
 
-	return strings.ToValidUTF8(quoted[:min(len(quoted), limit-len(ellipsis))], "") + ellipsis
+	return strings.ToValidUTF8(escaped[:min(len(escaped), limit-len(ellipsis))], "") + ellipsis
 }
 
 const ellipsis = "…"
@@ -37,7 +37,11 @@ const ellipsis = "…"
 // isPlain reports whether s is valid UTF-8 without unprintable characters.
 func isPlain(s string) bool {
 	for _, r := range s {
-		if (r < ' ' || r > '~') && (r == utf8.RuneError || !strconv.IsPrint(r)) {
+		if r >= ' ' && r <= '~' { // printable ASCII needs no further test
+			continue
+		}
+
+		if r == utf8.RuneError || !strconv.IsPrint(r) {
 			return false
 		}
 	}

@@ -42,7 +42,10 @@ func foldHeaders(metadata map[string]string) map[string]header {
 
 	for name, value := range metadata {
 		key := FoldName(name)
-		if other, taken := folded[key]; (!taken || name < other.name) && !identity.IsPlaceholder(value) {
+		other, taken := folded[key]
+
+		hasPrecedence := !taken || name < other.name
+		if hasPrecedence && !identity.IsPlaceholder(value) {
 			folded[key] = header{name, value}
 		}
 	}
@@ -92,7 +95,9 @@ func (o object) has(names ...string) bool {
 // text returns a string member, or a number exactly as it is written. Other values and placeholders yield "".
 func (o object) text(name string) (text string) {
 	raw := o[name]
-	if len(raw) > 0 && (raw[0] == '-' || unicode.IsDigit(rune(raw[0]))) {
+
+	isNumber := len(raw) > 0 && (raw[0] == '-' || unicode.IsDigit(rune(raw[0])))
+	if isNumber {
 		return string(raw)
 	}
 

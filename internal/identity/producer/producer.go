@@ -72,7 +72,12 @@ func findInHeaders(headers map[string]header) Match {
 	}
 
 	for _, f := range headerFormats { // Source and Type remain those of the CloudEvents headers, if any
-		if id := headers[f.id].value; id != "" && (f.companion == "" || headers[f.companion].value != "") {
+		id := headers[f.id].value
+		if id == "" {
+			continue
+		}
+
+		if f.companion == "" || headers[f.companion].value != "" {
 			m.Format = f.format
 			m.ID = id
 
@@ -113,7 +118,9 @@ func findInBody(body []byte) Match {
 	}
 
 	o := parseObject(body)
-	if o.text("Type") != "Notification" || !o.has("TopicArn") {
+
+	isSNSNotification := o.text("Type") == "Notification" && o.has("TopicArn")
+	if !isSNSNotification {
 		return matchEnvelope(o)
 	}
 
