@@ -10,6 +10,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
+// This file lets a client that does not use database/sql, such as pgxinbox, join a handler's transaction. For each
+// statement, the client calls [Router.Route], which has one of three results:
+//
+//   - A [Scope]: the statement joins the handler's transaction. The client sends it through the scope.
+//   - A [Bypass]: a handler sends the statement outside its transaction. The client uses its own pool, through the
+//     bypass, which keeps the statement from waiting for that handler.
+//   - Neither: the client uses its own pool directly.
+//
+// For a transaction of its own, the client calls [Router.Begin], and routes that transaction's statements with the
+// Router that it gets.
+
 // Router routes statements as Inbox.DB does, for clients that do not use database/sql.
 type Router struct {
 	driver *join.Driver
@@ -19,7 +30,8 @@ type Router struct {
 // NewRouter returns the router of db, which must be the result of Inbox.DB.
 func NewRouter(db *sql.DB) Router { return Router{driver: db.Driver().(*join.Driver)} }
 
-// Route is like [Router.Scope], but also returns a [Bypass] if a handler's goroutine sends the statement to the pool.
+// Route returns the transaction that a statement joins, or a nil Scope if the statement belongs on the pool. If a
+// handler's goroutine sends the statement to the pool, Route returns a [Bypass].
 func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error) {
 	route, err := r.driver.Route(ctx, r.outer)
 	if err != nil {
@@ -38,7 +50,7 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 	return nil, bypassOf(route), nil
 }
 
-// Scope returns the transaction that a statement joins, or nil if the statement belongs on the pool.
+// Scope is like [Router.Route], but returns no [Bypass].
 func (r Router) Scope(ctx context.Context, query string) (*Scope, error) {
 	scope, _, err := r.Route(ctx, query)
 
@@ -118,7 +130,8 @@ func (s *Scope) Locked(fn func() error) error { return s.scope.Locked(fn) }
 // the scope or one of its cursors is running.
 func (s *Scope) Raw(fn func(driverConn any) error) error { return s.scope.Tx().Raw(fn) }
 
-// EnterCallback declares that the running statement waits for the calling goroutine, until leave is called.
+// EnterCallback declares that the running statement waits for user code on the calling goroutine, such as the source of
+// a COPY. Until leave is called, that goroutine gets an error from the scope instead of a deadlock.
 func (s *Scope) EnterCallback() (leave func()) { return s.scope.EnterCallback() }
 
 // Commit keeps the writes of a savepoint.

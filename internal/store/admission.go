@@ -9,6 +9,15 @@ import (
 
 // Admit waits until other handlers leave room for a transaction. In a pool of [SmallestSharedPool] or more, that
 // includes a free connection. It does not wait if isNested reports that the caller runs inside another handler.
+//
+// The handler's place at the gate then passes through these steps:
+//
+//  1. Admit takes the place, and starts the applicant's timeout.
+//  2. [Admission.Begin] begins the transaction, and attaches the admission to it.
+//  3. [Tx.End] or the timeout, whichever comes first, gives the place to the next handler.
+//
+// After a transaction has timed out, the server may have stopped answering. Admit then probes the database before it
+// starts another timeout. If the probe fails, Admit returns an error, which makes [Outages.Hold] wait for the database.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
 	counted, err := db.gate.enter(ctx, db.Pool.DB, db.termsFor(a), isNested)
 	if err != nil {
@@ -21,6 +30,7 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 	}
 
 	if db.mayBeSilent(a) {
+		// Give the place back without taking a connection.
 		admission.connected()
 		admission.end()
 
@@ -81,7 +91,8 @@ func (db *DB) mayBeSilent(a Applicant) bool {
 		return false
 	}
 
-	// A shutdown is no sign of silence. It leaves the probe as much time as the transaction would have had.
+	// A shutdown cancels the message, but says nothing about the server. So the probe does not end with the message's
+	// context, but a.Timeout later, which is as much time as the transaction would have had.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(a.Context))
 	defer cancel()
 
@@ -130,6 +141,7 @@ func (a Admission) connected() {
 	}
 }
 
+// end gives up the place, unless the deadline has already done so.
 func (a Admission) end() {
 	if a.expiry != nil {
 		stopped := a.expiry.Stop()
@@ -141,8 +153,9 @@ func (a Admission) end() {
 	a.leave()
 }
 
-// leave admits the next handler. After a timeout it first asks for a probe, so that the next handler finds the request
-// in mayBeSilent. [Outages.Hold] asks for a probe too, but only after the next handler has been admitted.
+// leave gives up the place, which admits the next handler. After a timeout it first asks for a probe, so that the next
+// handler finds the request in mayBeSilent. [Outages.Hold] asks for a probe too, but only after the next handler has
+// been admitted.
 func (a Admission) leave() {
 	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
 	if timedOut {

@@ -6,6 +6,14 @@ import (
 	"sync"
 )
 
+// A transaction is "exposed" once user code has the sql.Tx itself. With some drivers, the inbox must then leave its
+// connection alone (see idle.go), and inspects its locks from another connection. For that it needs the "backend id",
+// by which the server knows the transaction's connection:
+//
+//  1. [Tx.NeedsBackendID] tells whether the driver is such a driver.
+//  2. [Tx.LearnBackendID] asks for the id just before the transaction is exposed. backendIDs caches the answer.
+//  3. [Tx.OnOtherConn] passes the id to the code that inspects the locks.
+
 // NeedsBackendID reports whether the locks of an exposed transaction can only be inspected from another connection,
 // which needs the server's id of the transaction's connection. It is false for unknown drivers, because their
 // connections may not be valid keys of the map in backendIDs.
@@ -71,7 +79,8 @@ func (b *backendIDs) get(driverConn any) (id int64, ok bool) {
 	return id, ok
 }
 
-// put adds an id. The pool does not tell when it closes a connection, so put starts afresh when most ids are outdated.
+// put adds an id. The pool does not tell when it closes a connection, so the map collects outdated entries. put empties
+// the map when it is much larger than openConns, the number of the pool's open connections.
 func (b *backendIDs) put(driverConn any, id int64, openConns int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -9,13 +9,15 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Begin begins a transaction without the [Limits] of the inbox's own transactions.
+// Begin begins a transaction for a handler. Unlike the inbox's own transactions, it has no [Limits].
 func (db *DB) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
 	return db.begin(ctx, opts, nil)
 }
 
-// begin takes a connection and begins a transaction on it. After a restart of the server or a failover, all idle
-// connections of the pool may be broken, so begin tries as many connections as were idle, and then a new connection.
+// begin takes a connection, and lets beginOn begin a transaction on it. limits is nil for a handler's transaction.
+//
+// After a restart of the server or a failover, all idle connections of the pool may be broken. So if a connection is to
+// blame for a failure, begin tries as many connections as were idle, and then a new connection.
 func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*Tx, error) {
 	shard, err := db.pinnedShard(ctx, limits)
 	if err != nil {
@@ -94,7 +96,11 @@ func (db *DB) beginOn(
 	return tx, nil
 }
 
-// abandon gives up the connection of a transaction that could not be begun or set up, and explains the error.
+// abandon gives up the connection of a transaction that could not be begun or set up. It discards the connection,
+// unless the error is known to leave the connection intact.
+//
+// A mistake in the deployment ([ErrUnsafeSetup], [ErrNotMigrated]) is returned as it is. Every other error is wrapped
+// in errNoTransaction, so that no message is blamed for it.
 func (tx *Tx) abandon(ctx context.Context, err error) error {
 	db := tx.db
 	conn := tx.Conn

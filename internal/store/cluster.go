@@ -8,18 +8,20 @@ import (
 	"time"
 )
 
-// cluster keeps track of the shards of an inbox.
+// cluster keeps track of the shards of an inbox, which resharding can replace at any time. readTopology asks the
+// database for the shards, and caches the answer. The inbox's DB and the DBs of its shards share one cluster.
 type cluster struct {
-	root     *DB
+	root     *DB // the inbox as a whole
 	engine   Engine
 	sharder  Sharder
 	updating sync.Mutex // held while topology is replaced
 	topology atomic.Pointer[topology]
 }
 
+// topology is the list of shards at one moment. It is never changed, only replaced.
 type topology struct {
 	shards []*DB
-	home   string
+	home   string // the name of the shard that has the rows which belong to no event
 	readAt time.Time
 }
 
@@ -60,7 +62,7 @@ func (c *cluster) readTopology(ctx context.Context, maxAge time.Duration) (*topo
 
 	err := c.root.withConnection(ctx, func(conn Connection) (err error) {
 		names, err = c.sharder.ListShards(ctx, conn)
-		home = names
+		home = names // a single shard is the home shard
 		if err == nil && len(names) > 1 {
 			home, err = c.sharder.LocateKeys(ctx, conn, []ShardKey{c.sharder.HomeKey()})
 		}

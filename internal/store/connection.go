@@ -13,6 +13,9 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
+// This file takes connections from the pool and gives them up. It makes up for drivers that ignore a context, both
+// while they connect (connect) and while they run a statement (interruptIfLate).
+
 // Connection is a connection of the pool, with the inbox's data that an engine needs to run statements on it.
 type Connection struct {
 	Conn   *sqlx.Conn
@@ -43,6 +46,8 @@ func (db *DB) withConnection(ctx context.Context, fn func(conn Connection) error
 }
 
 // connect returns a connection of the pool. It returns when ctx ends, even if the driver ignores ctx while it connects.
+// For such a driver, or a driver that is not known yet, it asks the pool in another goroutine, and releases a
+// connection that arrives too late.
 func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	d := db.driver.Load()
 
@@ -69,6 +74,7 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	case <-ctx.Done():
 	}
 
+	// ctx has ended, so nobody needs the connection any more.
 	release := func(r result) {
 		if r.err == nil {
 			_ = r.conn.Close()
@@ -95,8 +101,10 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 const lateness = 250 * time.Millisecond
 
 // interruptIfLate closes the connection if it is still in use shortly after ctx has ended, which ends a waiting
-// statement. A driver knows only the statement's own context, which may never end. lib/pq even ignores that context's
-// end and waits until TCP gives up, which never happens if only the server process is frozen.
+// statement. The caller calls stop when it has finished with the connection.
+//
+// Drivers do not do this reliably. A driver knows only the statement's own context, which may never end. lib/pq even
+// ignores that context's end and waits until TCP gives up, which never happens if only the server process is frozen.
 func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()) {
 	if ctx.Done() == nil {
 		return func() {}
@@ -184,4 +192,5 @@ var errPoolClosed = func() error {
 	return db.PingContext(context.Background())
 }()
 
+// noConnector lets errPoolClosed open a pool that never connects.
 type noConnector struct{ driver.Connector }

@@ -2,7 +2,8 @@ package store
 
 import "fmt"
 
-// FindCode returns the first code other than 0 in an error's tree. codeOf reads the code of a single error.
+// FindCode returns the first database error code other than 0 in an error's tree. codeOf reads the code of a single
+// error, and returns 0 if that error has none.
 func FindCode(err error, codeOf func(error) uint64) uint64 {
 	if code := codeOf(err); code != 0 {
 		return code

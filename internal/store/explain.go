@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// explain marks an error as coming from the inbox's own statement, and adds the cause if it is known.
+// explain wraps the error of one of the inbox's own statements in a statementError, so that classify can tell it from a
+// handler's error. It also adds the cause if it is known, and returns nil for nil.
 func (db *DB) explain(err error) error {
 	if err == nil {
 		return nil

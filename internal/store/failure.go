@@ -12,8 +12,14 @@ import (
 	"github.com/sony/gobreaker"
 )
 
-// classify decides how to respond to a failure. Only the inbox's own connection, statements and probe can establish an
-// outage. A handler's error may come from a foreign table or another database, so its code is only a reason to probe.
+// classify decides how to respond to a failure: whether the message is responsible, or has to wait for the database.
+// The caller gets the evidence from gatherEvidence. If the verdict is probeFirst, the caller probes the database, sets
+// evidence.probe, and calls classify again.
+//
+// Only the inbox's own connection, statements and probe can establish an outage. A handler's error may come from a
+// foreign table or another database, so its code is only a reason to probe. For example, a handler returns a network
+// error. If the probe then fails, the message is held. If the probe succeeds, the error came from elsewhere, and the
+// attempt counts.
 func classify(e evidence) verdict {
 	var (
 		serverFailed = e.meaning == Outage || e.meaning == DiskFull

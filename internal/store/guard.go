@@ -7,8 +7,10 @@ import (
 )
 
 // Guard protects the claims of a transaction on a server that can end the transaction unnoticed, and then commits each
-// later statement by itself. Engaging a guard costs round trips, so it stays disengaged while the inbox sees every
-// statement succeed. The caller of its methods has exclusive use of the connection, and must roll back after an error.
+// later statement by itself. The engine sets it as [Tx].Guard.
+//
+// Engaging a guard costs round trips, so it stays disengaged while the inbox sees every statement succeed. The caller
+// of its methods has exclusive use of the connection, and must roll back after an error.
 type Guard interface {
 	// Admit is called before each statement of a handler. mayEndTx says that the statement could end the transaction
 	// without failing, which engages the guard.

@@ -11,15 +11,25 @@ import (
 )
 
 // Hold runs work that needs the database. If the work fails because of an outage, Hold waits for the database and
-// repeats the work, until ctx ends or LongestHold has passed. Work that runs user code must wrap its error in a
-// [Failure], which Hold removes again.
+// repeats the work, until ctx ends or LongestHold has passed. Meanwhile the work's message is "held": it gets neither
+// an ack nor a nack. Work that runs user code must wrap its error in a [Failure], which Hold removes again.
+//
+// Each round has these steps:
+//
+//  1. If the database may be down, wait until a probe succeeds.
+//  2. Run the work. If it succeeds, Hold returns.
+//  3. Let classify decide who is responsible for the error. If that needs a probe, wait until a probe succeeds, and
+//     classify again with the knowledge whether there was an outage.
+//  4. If the verdict is holdMessage, begin the next round. Otherwise return the error. If the inbox itself has failed
+//     through no fault of the message, [IsExcused] reports that.
+//
+// [KeyOutages.Hold] has the loop, and holdState.handleFailure has the last two steps.
 func (o *Outages) Hold(ctx context.Context, work func() error) error {
 	return o.For(nil).Hold(ctx, work)
 }
 
-// LongestHold limits how long a message is held, which means kept without an ack or nack. RabbitMQ closes the channel
-// of a consumer that keeps a message for longer than its consumer_timeout, 30 minutes by default, and then redelivers
-// all messages of the channel.
+// LongestHold limits how long a message is held. RabbitMQ closes the channel of a consumer that keeps a message for
+// longer than its consumer_timeout, 30 minutes by default, and then redelivers all messages of the channel.
 const LongestHold = 25 * time.Minute
 
 var errHeldTooLong = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s",
@@ -76,6 +86,7 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 	e := db.gatherEvidence(*f)
 	e.reruns = h.reruns
 
+	// These cases need more than classify can know or do.
 	switch {
 	case e.noTransaction && errors.Is(err, errPoolClosed): // a closed pool never recovers
 		return excusedError{f.Err}
@@ -132,8 +143,8 @@ func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err
 	return h.outages.awaitRecovery(ctx)
 }
 
-// awaitMigration is called after an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the
-// deadline of the hold.
+// awaitMigration is called when the work has failed with cause, an [ErrNotMigrated]. It waits for a pending migration
+// until the deadline of the hold, and returns nil if the work should be repeated.
 func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithDeadline(ctx, h.deadline)
 	defer cancel()
@@ -183,7 +194,8 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 }
 
 // Excuses reports whether the message is not responsible for a handler's error, so that the attempt does not count. It
-// probes the database at most once.
+// classifies the error as [Outages.Hold] does, but probes the database at most once, and does not wait for the end of
+// an outage.
 func (o *Outages) Excuses(ctx context.Context, err error) bool { return o.For(nil).Excuses(ctx, err) }
 
 // Excuses is like [Outages.Excuses], and probes only the key's shard.

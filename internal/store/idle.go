@@ -11,12 +11,13 @@ import (
 )
 
 // The inbox uses a handler's connection between the handler's statements, to ping the server and to inspect locks. A
-// statement that is sent while a result is open corrupts that result. The inbox knows its own results and those of
-// ib.DB(). But once user code has the sql.Tx itself, the transaction is "exposed", and only the driver can know.
+// statement that is sent while a result is open corrupts that result, so [Tx.IfIdle] lends the connection only if no
+// result can be open.
 //
-// pgx tells whether a result is open. lib/pq does not notice the results of prepared statements, and
-// go-sql-driver/mysql notices a result only while a part of it is buffered. So the inbox leaves their exposed
-// connections alone.
+// The inbox knows its own results and those of ib.DB(). But once user code has the sql.Tx itself, the transaction is
+// "exposed", and only the driver can know. pgx tells whether a result is open. lib/pq does not notice the results of
+// prepared statements, and go-sql-driver/mysql notices a result only while a part of it is buffered. So the inbox
+// leaves their exposed connections alone, and inspects their locks from another connection; see backendid.go.
 
 // IfIdle calls fn with exclusive use of the connection, unless a result may be open. It reports whether it has called
 // fn. IfIdle is safe for concurrent use with the handler: isExposed is called while no statement can start.
@@ -62,8 +63,8 @@ type IdleLimiter interface {
 type IdleConn struct {
 	Tx *Tx // the handler's transaction; it tells the kind of server, and must not be used for statements
 
-	// TxBackend is 0 if this is the connection that runs Tx. Otherwise it is the server's id of the connection that
-	// runs Tx, or unknownBackend (-1).
+	// TxBackend is 0 if this is the connection that runs Tx. On a connection from [Tx.OnOtherConn], it is the server's
+	// id of the connection that runs Tx, or unknownBackend (-1).
 	TxBackend int64
 
 	driverConn any

@@ -39,8 +39,8 @@ type restoration struct {
 const restoreTimeout = 2 * time.Second
 
 // restoreSession runs the statements of RestoreWith, and reports whether the connection can be reused. Such a statement
-// may commit, so it runs only if the transaction is known to have ended: database/sql's own rollback may not have been
-// sent yet.
+// may commit an open transaction, so it runs only if ended says that the transaction is known to be over. That is not
+// certain after database/sql has begun its own rollback, which may not have been sent yet.
 func (tx *Tx) restoreSession(ended bool) bool {
 	r := tx.restore.Load()
 	if r == nil {

@@ -7,7 +7,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Link points from the key under which it is stored to another key of the same event.
+// Link points from the key under which it is stored to another key of the same event. An event can have data under
+// several keys, see [Relation]. Erasing a key follows its links, and so finds all of that data.
+//
+// A link is stored as a [Step], whose result is the other key.
 type Link struct {
 	To       identity.Key
 	Relation Relation
@@ -20,10 +23,11 @@ type Relation string
 const (
 	// Alias connects the generated key of a dead letter without an id with the key that it gets when its id is found.
 	Alias Relation = ""
-	// CurrentIdentity marks a placeholder: a record that only makes processes which still use the former identity skip
-	// an event, see inbox.WithFormerIdentity.
+	// CurrentIdentity leads from a placeholder to the event's current key. A placeholder is a record under the event's
+	// former identity. It only makes processes that still use that identity skip the event; see
+	// inbox.WithFormerIdentity.
 	CurrentIdentity Relation = " (current identity)"
-	// FormerIdentity leads to such a record, which may have a copy of the event's outputs.
+	// FormerIdentity leads from the current key to the placeholder, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
 	// Collision leads to the dead letter of a duplicate with another payload, see inbox.WithCollisionDeadLetters.
 	Collision Relation = " (collision)"
@@ -31,11 +35,9 @@ const (
 	PoisonCopy Relation = " (poison copy)"
 )
 
-// A link is a row in the table of steps whose result is another key under which data of the event is stored. Erasing a
-// key follows its links. The step's name has the prefix, the other key and the relation. These names are stored data,
-// and earlier versions recognise a link by the prefix alone.
-//
-// The tab keeps the names apart from the printable names of handlers' steps.
+// linkPrefix begins the name of a link's step, and is followed by the other key and the relation. These names are
+// stored data, and earlier versions recognise a link by the prefix alone. The tab keeps the names apart from the
+// printable names of handlers' steps.
 const linkPrefix = "\tsame event as "
 
 func (l Link) stepName() string { return linkPrefix + l.To.Hex() + string(l.Relation) }

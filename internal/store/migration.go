@@ -38,8 +38,8 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 		case err == nil, LacksTables(err), IsPoolClosed(err):
 			return err
 		case !wasPending:
-			// Other errors end the wait only if no migration was pending. During a migration, they may come from its
-			// locks.
+			// Any other error ends the wait, unless an earlier check has found a pending migration. The error may then
+			// come from that migration's locks, so the loop continues.
 			return err
 		}
 

@@ -5,8 +5,8 @@ import (
 	"database/sql"
 )
 
-// NoteStatements keep named texts in the upkeep table. A note's name is in the column duty, and its text in last_error.
-// As with a pause, the value of the column owner hides the row from the list of duties.
+// NoteStatements keep named texts in the upkeep table, whose rows otherwise describe the periodic duties. A note's name
+// is in the column duty, and its text in last_error. The value of the column owner hides the row from [Upkeep.Duties].
 type NoteStatements interface {
 	// WriteNotes creates or replaces notes with distinct names, in one statement.
 	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error

@@ -54,9 +54,13 @@ type LockingClaimer interface {
 	ClaimUnlessHeld(conn Connection) string
 }
 
-// PrepareClaim decides how the ordering keys of the next transaction's events are tested. If Claim can test them,
-// PrepareClaim returns inClaim. Otherwise PrepareClaim tests them now, and returns the held keys. alone says that the
-// claim has one event and is the transaction's first statement.
+// PrepareClaim is called before a transaction that claims events with the ordering keys in order. It decides who tests
+// whether these keys are held:
+//
+//   - If the claim's statement can test them, inClaim is true, and the caller sets [Event].UnlessHeld.
+//   - Otherwise PrepareClaim tests them now, and returns the held keys.
+//
+// alone says that the claim has one event and is the transaction's first statement, which a [LockingClaimer] requires.
 func (db *DB) PrepareClaim(
 	ctx context.Context, order []OrderingKey, shardKey ShardKey, alone bool,
 ) (held HeldKeys, inClaim bool, err error) {
@@ -65,7 +69,7 @@ func (db *DB) PrepareClaim(
 		return nil, true, nil
 	}
 
-	statement := engine.ClaimUnlessHeld(db.connectionOf(nil))
+	statement := engine.ClaimUnlessHeld(db.connectionOf(nil)) // needs only the description of the server
 	serverHasStatement := statement != ""
 	if serverHasStatement && alone && shardKey == nil {
 		db.prepareAlso(ctx, statement)

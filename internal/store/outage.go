@@ -15,8 +15,19 @@ import (
 )
 
 // Outages tracks whether the database is available, and makes work wait while it is not. A probe is a write that is
-// rolled back. One waiting goroutine probes with backoff, and the other goroutines share its result. Outages is safe
-// for concurrent use.
+// rolled back; see probe.go. Outages is safe for concurrent use.
+//
+// The database is in one of three states:
+//
+//   - Available: work runs at once.
+//   - Suspect (needsProbe): new work first waits for a probe. A transaction that times out leads here, and so does a
+//     failure on a shard.
+//   - Unavailable (needsProbe and unavailable): a probe has failed, and an outage has begun.
+//
+// A successful probe makes the database available again. There is no background goroutine: [Outages.Hold] calls
+// awaitRecovery, where the goroutine that gets the probing lock probes with backoff. The other goroutines wait for that
+// lock, and then share the result. checkHealth is for callers that need an answer, and cannot wait for the end of an
+// outage.
 //
 // During an outage, messages are held rather than nacked, because a broker would redeliver them at once and drop them
 // at its delivery limit.
@@ -108,7 +119,9 @@ func (o *Outages) explainEndedWait(ctx context.Context) error {
 		return waiting
 	case errors.Is(cause, context.Canceled):
 		return cause
-	default: // the database is not at fault, and Watermill's router does not log context.Canceled
+	default:
+		// The context was cancelled with a cause of its own. The database is not at fault, so add context.Canceled,
+		// which Watermill's router does not log.
 		return fmt.Errorf("%w: %w", context.Canceled, cause)
 	}
 }
@@ -120,7 +133,8 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	// During an outage, awaitRecovery may hold the lock for a long time, and the result is already known.
+	// Do not wait for the lock during an outage: awaitRecovery may hold it for a long time, and the result is already
+	// known. Without the lock, the result is that of the last probe.
 	locked := false
 	if !o.unavailable.Load() {
 		locked = o.probing.Acquire(waiting, 1) == nil
@@ -133,7 +147,7 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 			return unavailable
 		}
 
-		if !o.unavailable.Load() {
+		if !o.unavailable.Load() { // otherwise another probe has failed while this call waited
 			o.probeSince(ctx, called)
 		}
 	}
@@ -173,6 +187,8 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 	return err == nil
 }
 
+// markAvailable records the success of a probe that began at the given time, and ends the outage if there is one. The
+// caller holds the probing lock.
 func (o *Outages) markAvailable(probed time.Time) {
 	if !o.outageStart.IsZero() {
 		o.recovered = time.Now()
@@ -192,6 +208,8 @@ func (o *Outages) markAvailable(probed time.Time) {
 	o.unavailable.Store(false)
 }
 
+// markUnavailable records the failure of a probe, which begins or continues an outage. The caller holds the probing
+// lock.
 func (o *Outages) markUnavailable(err error) {
 	if o.outageStart.IsZero() {
 		o.outageStart = time.Now()

@@ -9,9 +9,16 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
+// A handler that keeps its connection can block the pool's other users, and may itself be waiting for one of them.
+// database/sql does not tell who is waiting for a connection; it only counts the waits that have begun. This file
+// infers the waiters from that count:
+//
+//  1. serviceWaits is the pool's count, minus the harmless waits of the inbox, which connectForInbox counts.
+//  2. Before a transaction takes its connection, countEarlierWaits notes serviceWaits. The result becomes Tx.poolWaits.
+//  3. If serviceWaits has changed since and the pool stays full, [Tx.BlocksPool] concludes that somebody is waiting.
+
 // BlocksPool reports whether users of the pool seem to wait for the transaction's connection: somebody has had to wait
-// since the transaction asked for it, and no connection becomes free before ctx ends. The pool's statistics do not tell
-// who is still waiting. Background work does not count.
+// since the transaction asked for it, and no connection becomes free before ctx ends. Background work does not count.
 func (tx *Tx) BlocksPool(ctx context.Context) bool {
 	if _, all := tx.db.poolInUse(); !all {
 		return false
@@ -110,12 +117,13 @@ func (db *DB) IsPoolFull() bool {
 	return len(db.gate.waiting) > 0 || isFull(db.Pool.Stats())
 }
 
+// isFull reports whether the pool has reached its limit of connections in use.
 func isFull(pool sql.DBStats) bool {
 	return pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections
 }
 
-// poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a
-// connection as in use while it waits for a silent server to accept it, but that is an outage.
+// poolInUse returns how many connections the pool may have, and whether all of them are in use. Unlike isFull, it
+// leaves out the connections that wait for a silent server to accept them, because that is an outage.
 func (db *DB) poolInUse() (size int, all bool) {
 	pool := db.Pool.Stats()
 	size = pool.MaxOpenConnections

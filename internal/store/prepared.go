@@ -8,10 +8,13 @@ import (
 	"time"
 )
 
-// prepare prepares the statements that run often, once for the pool; database/sql then prepares each on a connection
-// when it is first used there. Concurrent calls share one attempt, so that a burst of messages on a new pool does not
-// prepare everything once per message. If it fails, for example because there are no tables yet, the next call tries
-// again, and the statements run unprepared.
+// prepare prepares the statements that run often ([Dialect.Prepared]), once for the pool. database/sql then prepares
+// each statement on a connection when it is first used there. DB.begin calls prepare before every transaction, and
+// Tx.prepared looks the statements up.
+//
+// Concurrent calls share one attempt, so that a burst of messages on a new pool does not prepare everything once per
+// message. If the attempt fails, for example because there are no tables yet, the statements run unprepared, and the
+// next call tries again.
 func (db *DB) prepare(ctx context.Context) {
 	if db.Settings.Unprepared || db.prepared.Load() != nil {
 		return
@@ -32,7 +35,7 @@ func (db *DB) prepare(ctx context.Context) {
 	select {
 	case <-done:
 	case <-waiting.Done():
-		db.preparing.Forget(onlyKey)
+		db.preparing.Forget(onlyKey) // the next call starts a new attempt
 	}
 }
 
@@ -87,8 +90,8 @@ func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, sta
 		return nil
 	}
 
-	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must
-	// not.
+	// An inbox has no Close, and the pool would keep its statements for ever. So close them when db is garbage
+	// collected. That needs a goroutine, because closing may block, and a cleanup must not block.
 	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, added)
 
 	return nil

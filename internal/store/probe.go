@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
+// probe finds out whether the inbox can write: it stores a made-up event and rolls it back (see tryWriting). It returns
+// why that has failed, or nil if there is no evidence of an outage.
 func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
 	defer cancel()
@@ -48,9 +49,9 @@ const (
 // page.
 const spaceProbeBytes = 256 << 10
 
-// mayBeReconnecting reports whether a transaction has timed out and no handler has a connection. A full pool then
-// counts as an outage. Either database/sql waits for a silent server to replace the closed connections, or the pool's
-// other users have them all. In both cases, no transaction can begin.
+// mayBeReconnecting reports whether a full pool counts as an outage. It does if a transaction has timed out and no
+// handler has a connection. Then either database/sql waits for a silent server to replace the closed connections, or
+// the pool's other users have them all. In both cases, no transaction can begin.
 func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
@@ -117,6 +118,7 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 // errProbed ends a successful probe with a rollback.
 var errProbed = errors.New("the probe has succeeded")
 
+// writeProbeEvent writes the record, the outputs and the stored message of a made-up event.
 func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) error {
 	event := identity.Event{Consumer: "inbox", Source: "probe", ID: uuid.NewString()}
 	key := identity.KeyOf(event)

@@ -2,7 +2,8 @@ package store
 
 import "context"
 
-// Read runs fn in a transaction of the inbox's own, and repeats the transaction after conflicts.
+// Read runs fn in one of the inbox's own transactions, in which no handler runs. It commits if fn succeeds. After a
+// conflict it repeats the transaction, so fn may be called several times.
 func (db *DB) Read(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.Retry(func() error { return db.inTx(ctx, Limits{}, fn) }, nil)
 }

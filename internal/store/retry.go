@@ -9,7 +9,7 @@ import (
 )
 
 // Work is repeated at two levels. [DB.Retry] repeats a transaction that has conflicted with another transaction.
-// Around it, [Outages.Hold] repeats work that has failed because the database was unavailable.
+// Around it, [Outages.Hold] (hold.go) repeats work that has failed because the database was unavailable.
 
 // Retry runs a transaction, and repeats it after conflicts up to Settings.MaxRetries times. Before each retry it passes
 // the error to beforeRetry, which may be nil. No transaction is open during the pauses.
@@ -18,7 +18,8 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 
 	for retry := 0; ; retry++ {
 		err := transaction()
-		if err != nil { // explain checks only the errors of the inbox's own statements, so check a handler's error here
+		if err != nil {
+			// Warn if the error's code is unreadable. DB.explain does that only for the inbox's own statements.
 			db.checkErrorCode(err)
 		}
 

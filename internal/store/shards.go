@@ -10,15 +10,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// With sharding, a [DB] is either the inbox as a whole ([DB.HasShards]) or one of its shards. [DB.Shards] returns a DB
+// for each shard, with its own outages; cluster.go keeps that list. An inbox without shard keys is its own only shard.
+//
 // A sharded inbox has two kinds of transactions:
 //
-//   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds
-//     the shard. Handlers run in routed transactions.
-//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. [DB.Shards]
-//     returns a DB for each shard, with its own outages. The inbox's DB pins its transactions to the home shard,
-//     which has the rows that belong to no event.
-//
-// An inbox without shard keys is its own only shard.
+//   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds the
+//     shard. Handlers run in routed transactions.
+//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. A shard's DB
+//     pins its transactions to that shard. The DB of the whole inbox pins them to the home shard, which has the rows
+//     that belong to no event.
 
 // ShardKey is an int64 or a string that decides which shard has an event's rows. It is nil without sharding.
 type ShardKey driver.Value
@@ -42,7 +43,7 @@ var (
 	ErrResharded = errors.New("the shards have changed")
 )
 
-// IsSharded reports whether events have shard keys.
+// IsSharded reports whether events have shard keys. It is true for a sharded inbox as a whole, and for each shard.
 func (db *DB) IsSharded() bool { return db.cluster != nil }
 
 // HomeKey returns the shard key of rows that belong to no event, or nil without sharding.
@@ -54,7 +55,7 @@ func (db *DB) HomeKey() ShardKey {
 	return db.cluster.sharder.HomeKey()
 }
 
-// HasShards reports whether db is a sharded inbox as a whole.
+// HasShards reports whether db is a sharded inbox as a whole, as opposed to one shard or an inbox without sharding.
 func (db *DB) HasShards() bool { return db.cluster != nil && db.cluster.root == db }
 
 // isNamedShard reports whether db is one shard of a sharded server. If a sharded inbox runs on an ordinary server, its
@@ -139,7 +140,7 @@ func Gather[T any](ctx context.Context, db *DB, read func(tx *Tx) ([]T, error)) 
 // Locate returns the shard of each key.
 func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 	shards, err := db.Shards(ctx)
-	if err != nil || len(shards) == 1 {
+	if err != nil || len(shards) == 1 { // a single shard has all keys
 		return slices.Repeat(shards, len(keys)), err
 	}
 
@@ -194,7 +195,7 @@ func (db *DB) pinnedShard(ctx context.Context, limits *Limits) (string, error) {
 		return "", nil
 	case db.IsRetired():
 		return "", ErrResharded
-	case !db.HasShards():
+	case !db.HasShards(): // db is one shard
 		return db.shard, nil
 	}
 

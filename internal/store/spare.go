@@ -3,7 +3,16 @@ package store
 import "context"
 
 // SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: an unused savepoint
-// that was set in advance or was not released. The commit ends the spare at no cost.
+// that was set in advance or was not released.
+//
+// When a handler begins a transaction of its own, it gets a savepoint inside the inbox's transaction. A spare saves
+// round trips for that savepoint:
+//
+//  1. The claim sets the spare in its own round trip, or a handler's finished savepoint is not released. Both call
+//     [Tx.KeepSpare].
+//  2. For the handler's next savepoint, package session calls [Tx.TakeSpare]. If no statement has run in the spare, it
+//     serves as it is. Otherwise RenewSpare replaces it.
+//  3. The commit ends a remaining spare at no cost.
 type SpareKeeper interface {
 	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
 	CanKeepSpare(tx *Tx) bool
@@ -40,7 +49,8 @@ func (tx *Tx) TakeSpare() (exists, empty bool) {
 	return taken.exists, taken.emptyAt > 0 && taken.emptyAt == tx.sent.Load()
 }
 
-// PrecedeNextExec makes the next Exec send a statement first. Without another Exec, the statement is never sent.
+// PrecedeNextExec makes the next Exec send a statement first, such as the release of a spare that must not contain that
+// Exec's writes. Without another Exec, the statement is never sent.
 func (tx *Tx) PrecedeNextExec(statement string) { tx.beforeExec.Store(&statement) }
 
 func (tx *Tx) sendPreceding(ctx context.Context) error {

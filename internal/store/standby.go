@@ -11,6 +11,9 @@ import (
 
 // Replicator is an engine on which a commit can be visible before a synchronous standby has it: when the commit's wait
 // for the standby is cancelled, which the server reports as success, or when the server restarts during that wait.
+//
+// A failover could lose such a commit, so its message must not be acked yet. confirmCommit protects the transaction
+// that has made the commit, and [Tx.ConfirmRecord] protects a duplicate that finds the commit's record.
 type Replicator interface {
 	// TouchRecord makes the transaction's commit wait until the standby has an event's record and everything before it.
 	TouchRecord(ctx context.Context, tx *Tx, key identity.Key) error

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Exec runs a statement, and returns the number of rows affected.
+// Exec runs one of the inbox's own statements, and returns the number of rows affected. The statement may have
+// placeholders for tables, see [Tables.Fill]. It is sent in its prepared form if there is one, and otherwise as text.
 func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
 	err = tx.withGrace(ctx, func(ctx context.Context) (err error) {
 		affected, err = tx.exec(ctx, statement, args)
@@ -106,7 +107,8 @@ func (tx *Tx) each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 	return tx.db.explain(rows.Err())
 }
 
-// mayTakeSnapshot reports whether a query of the inbox may read a table without a lock.
+// mayTakeSnapshot reports whether a query of the inbox may read a table without a lock. Such a read can take the
+// snapshot that the transaction's later reads see; see [Tx].HasRead.
 func mayTakeSnapshot(query string) bool {
 	locks := strings.HasSuffix(query, "FOR UPDATE") && strings.Count(query, "SELECT") == 1
 
@@ -124,7 +126,7 @@ func (tx *Tx) asText(statement string, args []any) (string, []any, error) {
 	return inlined, nil, err
 }
 
-// execText sends a statement that is not prepared for the pool.
+// execText sends a statement that has no prepared form (see Tx.prepared).
 func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
 	if !tx.autocommits() {
 		return tx.SQL.ExecContext(ctx, statement, args...)
@@ -141,7 +143,7 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 	return stmt.ExecContext(ctx, args...)
 }
 
-// queryText sends a query that is not prepared for the pool.
+// queryText sends a query that has no prepared form.
 func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
 	if tx.autocommits() {
 		return tx.Conn.QueryContext(ctx, statement, args...)

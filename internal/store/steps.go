@@ -9,11 +9,18 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// StepKeeper saves the result of a step, which is a call of inbox.Once. Unless it has reserved a connection, Keep takes
-// a connection from the pool.
+// StepKeeper saves the result of a step, which is a call of inbox.Once. The result must survive a rollback of the
+// handler, so it is committed in a transaction of its own.
+//
+// inbox.Once gets a StepKeeper before it calls the user's function, calls Keep afterwards, and finally calls Close.
+// There are two situations:
+//
+//   - The handler has no open transaction. Keep takes a connection from the pool, and waits as long as necessary.
+//   - The handler has an open transaction, so Keep needs a second connection. The StepKeeper reserves it before the
+//     user's function runs. Keep has a time limit, because it may be waiting for the handler's own locks.
 type StepKeeper struct {
 	db   *DB
-	conn *sqlx.Conn
+	conn *sqlx.Conn // the reserved connection; nil if there is none, or if it has been used
 }
 
 // StepKeeper returns a StepKeeper. If the caller is in a transaction, it reserves a second connection now, so that Keep
@@ -88,9 +95,11 @@ func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) er
 }
 
 // KeepStep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event
-// may have been erased. A caller that may have outlived its lease sets mayLackLease, so that KeepStep waits for a
-// concurrent erasure. KeepStep also waits for locks and for the end of an outage, so a caller that is in a transaction
-// must limit ctx.
+// may have been erased. A caller that may have outlived the lease of its stored message sets mayLackLease. KeepStep
+// then locks the message, and so waits for a concurrent erasure.
+//
+// KeepStep also waits for other locks and for the end of an outage, so a caller that is in a transaction must limit
+// ctx.
 func (db *DB) KeepStep(ctx context.Context, event Event, step Step, mayLackLease bool) error {
 	return db.Outages.For(event.ShardKey).Hold(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)

@@ -7,13 +7,18 @@
 //
 // A message that is handled straight from the broker passes these files:
 //
-//	retry.go     repeat the work after an outage or a conflict
+//	hold.go      repeat the work after an outage
+//	retry.go     repeat the transaction after a conflict
 //	admission.go let a handler begin
-//	gate.go      wait for a connection
-//	tx.go        begin and commit the transaction
+//	gate.go      wait until the pool has room
+//	begin.go     take a connection, and begin the transaction
 //	ledger.go    claim the event
+//	tx.go        commit and end the transaction
 //	failure.go   after an error, decide whether the message or the database is responsible
-//	outage.go    probe the database until it is available again
+//	outage.go    wait until a probe (probe.go) finds the database available again
+//
+// The inbox's own transactions, in which no user code runs, begin in readwrite.go. This file declares what an engine
+// must implement, and the errors and the time that all engines share.
 package store
 
 import (

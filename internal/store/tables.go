@@ -14,8 +14,9 @@ type Tables struct {
 	Ledger Table
 }
 
-// The side tables and the indexes share a namespace. With the longest suffix, a name must fit into the 63 bytes to
-// which PostgreSQL truncates.
+// The side tables and the indexes are named after the ledger, with one of these suffixes: the ledger "inbox" has the
+// side table "inbox_outputs". Tables and indexes share a namespace. With the longest suffix, a name must fit into the
+// 63 bytes to which PostgreSQL truncates.
 var (
 	sideTables = []string{"outputs", "payloads", "steps", "upkeep", "migrations"}
 	indexes    = []string{"unprocessed", "untimed", "due", "ordering", "turn", "requeued", "dead", "idle", "made"}

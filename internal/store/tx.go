@@ -10,7 +10,10 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Tx is a transaction and the connection that it runs on. The caller must call [Tx.End], also after a commit.
+// Tx is a transaction and the connection that it runs on. [DB.Begin] creates it, [Tx.Exec] and [Tx.Each] run the
+// inbox's statements in it, and [Tx.Commit] commits it. The caller must call [Tx.End], also after a commit.
+//
+// Engines have no state, so most exported fields carry facts about the transaction between the engine and its caller.
 type Tx struct {
 	Connection
 
@@ -42,7 +45,7 @@ type Tx struct {
 	// transaction still uses the statements of [Dialect.Prepared].
 	Inline func(statement string, args []any) (string, error)
 
-	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
+	// Replicated says that commits wait for a standby. The statements that look up records set it; see ConfirmRecord.
 	Replicated bool
 
 	// MayCommit lets an engine refuse a commit that comes from the handler's own SQL. Such an engine creates the flag,
@@ -52,7 +55,7 @@ type Tx struct {
 
 	db              *DB
 	admission       Admission // zero for the inbox's own transactions
-	poolWaits       int64     // BlocksPool ignores the serviceWaits up to this count
+	poolWaits       int64     // the waits for a connection that BlocksPool ignores; see earlierWaits
 	stopInterrupter func()    // see interruptIfLate and beginSQL
 	inMemory        bool      // see MemoryEngine
 	hasGrace        bool      // see withGrace
@@ -77,7 +80,9 @@ func (tx *Tx) Commit(ctx context.Context) error {
 	tx.committing.Lock()
 	defer tx.committing.Unlock()
 
-	if tx.inMemory && ctx.Err() != nil { // beginSQL's rollback may not have begun yet
+	// On an in-memory database, the end of ctx starts the rollback in another goroutine (see beginSQL). Do not commit
+	// before that goroutine has run.
+	if tx.inMemory && ctx.Err() != nil {
 		return statementError{ctx.Err()}
 	}
 

@@ -9,6 +9,9 @@ import (
 	"sync/atomic"
 )
 
+// This file has the package's two uses of the stack, because .golangci.yml permits that file by file: the stack trace
+// of a recovered panic ([StackOf]), and the id of the calling goroutine ([Goroutine]).
+
 // panicError describes a recovered panic.
 type panicError struct{ text, stack string }
 
@@ -45,7 +48,7 @@ func panicStack() string {
 		var frame runtime.Frame
 
 		frame, more = frames.Next()
-		if frame.Function == "runtime.gopanic" {
+		if frame.Function == "runtime.gopanic" { // the frames so far have only handled this panic, so drop them
 			stack = stack[:0]
 		} else if len(stack) < maxBytes {
 			stack = fmt.Appendf(stack, "%s\n\t%s:%d\n", frame.Function, frame.File, frame.Line)

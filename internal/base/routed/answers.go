@@ -12,8 +12,8 @@ func IsAcked(msg *message.Message) bool { return isClosed(msg.Acked()) }
 // IsNacked reports whether a message has been nacked.
 func IsNacked(msg *message.Message) bool { return isClosed(msg.Nacked()) }
 
-// Answer follows a message's ack or nack without keeping the message in memory. The zero value counts as an ack, and so
-// does the answer of a message that does not come from message.NewMessage, which cannot be followed.
+// Answer follows a message's ack or nack without keeping the message in memory. The zero value counts as an ack. A
+// message that does not come from message.NewMessage has no channels to follow, so its answer is the zero value.
 type Answer struct{ acked, nacked <-chan struct{} }
 
 // AnswerOf returns the answer of a message.

@@ -3,7 +3,7 @@ package routed
 import "context"
 
 // KeyOf returns the unexported context key that one of Watermill's functions reads, such as
-// message.PublishTopicFromCtx.
+// message.PublishTopicFromCtx. It calls the function with a context that records the lookup.
 func KeyOf(read func(context.Context) string) any {
 	probe := &keyProbe{Context: context.Background()}
 	read(probe)

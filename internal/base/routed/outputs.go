@@ -6,9 +6,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Offer prepares a handler's returned message for [IsTaken]. The router adds its publish topic to the context of each
-// message that it is about to publish, so Offer hides the topic that the context has inherited from the handled
-// message.
+// A router does not report whether it has published the messages that a handler has returned, and a middleware may drop
+// them on the way. But the router adds its publish topic to the context of each message that it is about to publish. So
+// the inbox calls [Offer] before it returns a message, and [IsTaken] later looks for that topic.
+
+// Offer prepares a handler's returned message for [IsTaken]. It hides the publish topic that the message's context has
+// inherited from the handled message.
 func Offer(msg *message.Message) { msg.SetContext(offered{msg.Context()}) }
 
 // IsTaken reports whether a router has passed an offered message to its publisher. It returns false if a middleware has

@@ -66,13 +66,14 @@ func (d *decoder) records() (records []Record) {
 // MaxRecords is the length to which [Trim] cuts a history.
 const MaxRecords = 30
 
-// Trim shortens a history in place. It keeps the first record and the newer half. Of the remaining records, it drops
-// ordinary failures and postponements before any other kind.
+// Trim shortens a history to [MaxRecords], in place. It keeps the first record and the newest MaxRecords/2 records.
+// Among the records between them, it drops the oldest failure or postponement, and if there is none, the oldest record
+// of any kind.
 func Trim(history []Record) []Record {
 	for len(history) > MaxRecords {
 		older := history[1 : len(history)-MaxRecords/2]
 		firstOrdinary := slices.IndexFunc(older, func(r Record) bool { return r.Kind == Failed || r.Kind == Postponed })
-		i := 1 + max(0, firstOrdinary)
+		i := 1 + max(0, firstOrdinary) // older begins at history[1], and firstOrdinary is -1 if there is none
 		history = slices.Delete(history, i, i+1)
 	}
 

@@ -33,7 +33,13 @@ const brokerDataMarker = "\x00"
 // ErrVersion is returned for a stored message that a newer version of the library has written.
 var ErrVersion = errors.New("stored message was written by a newer version of the library")
 
-// AppendStored appends the encoding of s, which preserves every byte.
+// AppendStored appends the encoding of s, which preserves every byte. It has these parts:
+//
+//	storedVersion
+//	the event's consumer, source, id and type; the topic; the event's time
+//	the message, as AppendMessages encodes it
+//	brokerDataMarker and BrokerData, as one record; only if there is such data
+//	the records of the history
 func AppendStored(b []byte, s Stored) []byte {
 	b = append(b, storedVersion)
 

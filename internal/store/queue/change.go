@@ -76,7 +76,8 @@ func (q *Queue) changeMessages(
 // leave the key without a due message.
 var errStoredMeanwhile = errors.New("a message was stored after the ordering keys were locked")
 
-// LockUnleased locks the messages that no worker has, and returns their keys.
+// LockUnleased locks the messages that no worker has, and returns their keys. If a message has been stored meanwhile
+// under an ordering key that the Change has not locked, it returns an error that makes [ChangeMessages] begin again.
 func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 	locked, err := c.queue.statements.LockUnleased(ctx, c.Tx, c.keys)
 	if err != nil {
@@ -127,9 +128,11 @@ func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []by
 	return c.queue.statements.ReplaceMessage(ctx, c.Tx, key, data)
 }
 
-// Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction
-// that is handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock only after
-// deleting. All other transactions take the lock first, so a deadlock is possible; one side then begins again.
+// Forget deletes everything about an event, and reports whether there was anything.
+//
+// Unlike all other transactions, Forget locks the ordering key after its change. The deletion waits for a transaction
+// that is handling the event, and that transaction needs the lock of the ordering key. The reversed order can deadlock
+// with a third transaction; one side then begins again.
 func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
 	err = q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
 		order, err := q.statements.OrderingKeys(ctx, tx, []identity.Key{key})

@@ -21,7 +21,7 @@ type Completion struct {
 	Blocks      bool         // as a dead letter, the message blocks its ordering key
 	BlockedName string       // the printable ordering key that it blocks, or ""
 	Published   bool         // the event's outputs are published, so they can be deleted
-	Forgets     bool         // with Done: delete the event's record too, unless the event is processed
+	Forgets     bool         // with Done: a failure was acked, so delete the record too, unless it is processed
 	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
 }
 
@@ -225,9 +225,9 @@ func (q *Queue) keepBlockedName(ctx context.Context, tx *store.Tx, c Completion)
 // The tab keeps the name apart from the printable names of handlers' steps.
 const OrderingKeyStep = "\tordering key"
 
-// yieldToRequeued takes the turn away from ordered messages that will be retried, because a predecessor may have been
-// requeued while they were leased. If there is no such predecessor, makeNextDue makes them due again, with the rest of
-// their delay.
+// yieldToRequeued makes the ordered messages that will be retried wait instead of being due. While such a message was
+// leased, an operator may have requeued an earlier message of its ordering key, which must go first. If there is no
+// such message, makeNextDue makes the retried message due again, with the rest of its delay.
 func (q *Queue) yieldToRequeued(
 	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
 ) error {

@@ -17,8 +17,9 @@ type HistoryWrite struct {
 	Records []byte // see wire.AppendRecords
 }
 
-// NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The
-// zero message stands for a message that was not read.
+// NewHistoryWrite returns the write that adds records to the history of stored. If the history would become too long,
+// the write replaces it with a trimmed copy. A caller that has not read the message passes the zero value, so the write
+// only appends.
 func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Record) HistoryWrite {
 	const wholeMessage = 1 << 30 // more than any message's size, so nothing is cut off
 
@@ -50,7 +51,7 @@ func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys,
 	return q.writeHistories(ctx, tx, writes)
 }
 
-// writeHistories changes messages that the transaction has locked.
+// writeHistories changes messages that the transaction has locked. It sends about maxHistoryBytes per statement.
 func (q *Queue) writeHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error {
 	for len(writes) > 0 {
 		n := 0

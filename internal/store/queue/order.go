@@ -8,6 +8,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// Of the stored messages with one ordering key, at most one is due or leased; the others wait (see
+// [store.OrderingKey]). A transaction that adds, removes or requeues such messages keeps that rule in these steps:
+//
+//  1. writeOrdered begins the transaction.
+//  2. lockOrderingKeys keeps other transactions away from the ordering keys.
+//  3. The transaction changes the messages.
+//  4. makeNextDue makes the first message of each key due, if the key has no due message any more.
+//
+// For example, a key has messages with the seqs 7, 9 and 12, and 7 is leased. Complete deletes 7, and makeNextDue makes
+// 9 due. After the commit, 9 becomes the key's bound: the next lookup of the key's messages starts there.
+
 // writeOrdered runs a transaction that may change which messages of ordering keys are due. After the commit, the seqs
 // that fn has put into active become the keys' bounds, at which later lookups start (see bounds).
 func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {

@@ -36,8 +36,9 @@ func (q *Queue) savePoisonCopy(ctx context.Context, tx *store.Tx, dead identity.
 	return tx.KeepLink(ctx, dead, store.Link{To: c.Event.Key, Relation: store.PoisonCopy})
 }
 
-// saveReleasedCopies saves the copies of the released messages, except for events that are processed. Their handlers
-// have succeeded, in a commit whose answer was lost, or before the broker refused their outputs.
+// saveReleasedCopies saves the poison copies of the messages whose leases [Queue.Complete] has ended. It skips events
+// that are processed, because their handlers have succeeded: either the answer to the commit was lost, or the broker
+// has refused their outputs afterwards.
 func (q *Queue) saveReleasedCopies(
 	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
 ) error {

@@ -2,6 +2,10 @@
 // messages of an ordering key in order. Each engine implements [Statements] for it. A message that is handled straight
 // from the broker does not pass this package.
 //
+// A message enters through [Queue.Store]. A worker leases it with Fetch, keeps the lease with Renew, and ends it with
+// [Queue.Complete], which deletes the message, schedules a retry or makes a dead letter. Operators use
+// [ChangeMessages].
+//
 // A stored message is due when a worker may lease it. Its seq is its position in the order of storing. A bound is a seq
 // at which the lookup of an ordering key's messages may start; see the type bounds.
 //
