@@ -41,8 +41,10 @@ func (s *subscription) await(d *delivery, start time.Time) (c completion, ok boo
 	}
 
 	if err := d.Watchdog.Err(); err != nil {
+		acked = false // the timeout overrides an ack
+
 		d.NoteError(err)
-		s.reportHandler(d, start, false)
+		s.reportHandler(d, start, acked)
 
 		return s.abandon(d, err)
 	}
@@ -151,7 +153,9 @@ func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool)
 
 	select {
 	case <-rolledBack:
-		return d.settle(false), true
+		const acked = false
+
+		return d.settle(acked), true
 	case <-s.life.working.Done():
 		return c, false
 	}

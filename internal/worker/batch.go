@@ -31,7 +31,12 @@ func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 	bytes := sizeOf(batch[0])
 	over := time.After(p.wait)
 
-	for len(batch) < maxBatch && bytes < maxBatchBytes && (len(arrivals) > 0 || len(batch) < p.size) {
+	for len(batch) < maxBatch && bytes < maxBatchBytes {
+		expectsMore := len(arrivals) > 0 || len(batch) < p.size
+		if !expectsMore {
+			break
+		}
+
 		select {
 		case msg, ok := <-arrivals:
 			if !ok {

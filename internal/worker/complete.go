@@ -35,6 +35,15 @@ func (c completion) isAckedFailure() bool { return c.Forgets }
 // isSuccess reports whether the message is done, and not merely because its failure was acked.
 func (c completion) isSuccess() bool { return c.Outcome == queue.Done && !c.isAckedFailure() }
 
+// isDueAfterDelay reports whether the message gets another attempt after a pause.
+func (c completion) isDueAfterDelay() bool {
+	return c.Outcome == queue.Retry || c.Outcome == queue.Postponed
+}
+
+// isFailure reports whether the message has to wait for another attempt, or becomes a dead letter. That is every
+// outcome but Done and Returned.
+func (c completion) isFailure() bool { return c.isDueAfterDelay() || c.Outcome.IsDead() }
+
 // complete queues the outcome of a leased message for writing, which ends the lease. It blocks while too many
 // completions are waiting for the database.
 func (s *subscription) complete(c completion) {
@@ -50,6 +59,20 @@ func (s *subscription) complete(c completion) {
 		return
 	}
 
+	c = s.fillCompletion(c)
+
+	if c.isFailure() && !c.reported && c.stage == attempt.Handling {
+		s.host.Hooks.Failed(d.ctx, d.Event.Event, c.err)
+	}
+
+	s.completions <- c
+}
+
+// fillCompletion adds all that the database needs besides the outcome: which lease ends, the last error, the history,
+// the pause before the next attempt, and what a dead letter leaves behind.
+func (s *subscription) fillCompletion(c completion) completion {
+	d := c.delivery
+
 	c.Token = d.claim().Token
 	c.OrderingKey = d.row.orderingKey
 	c.Seq = d.row.seq
@@ -58,12 +81,9 @@ func (s *subscription) complete(c completion) {
 	finishedPublishing := c.Outcome == queue.Done && c.stage == attempt.Publishing
 	c.Published = finishedPublishing && !s.mustKeepOutputs(d)
 
-	again := c.Outcome == queue.Retry || c.Outcome == queue.Postponed
-	failed := again || c.Outcome == queue.Dead || c.Outcome == queue.Rejected || c.Outcome == queue.Undeliverable
-
 	// The message's last error also counts its crashes (see crashRecord). This attempt did not crash, so even a nack
 	// without an error has to replace that text.
-	clearsCrashes := failed && d.row.crashes != (crashRecord{})
+	clearsCrashes := c.isFailure() && d.row.crashes != (crashRecord{})
 	replacesLastError := c.err != nil || clearsCrashes
 
 	c.err = cmp.Or(c.err, errNacked)
@@ -81,15 +101,11 @@ func (s *subscription) complete(c completion) {
 
 	c.History = c.historyWrite()
 
-	if again && c.Delay == 0 {
+	if c.isDueAfterDelay() && c.Delay == 0 {
 		c.Delay = s.backoff(c)
 	}
 
-	if failed && !c.reported && c.stage == attempt.Handling {
-		s.host.Hooks.Failed(d.ctx, d.Event.Event, c.err)
-	}
-
-	s.completions <- c
+	return c
 }
 
 // completeUnhandled completes a message that no handler gets.
@@ -157,22 +173,7 @@ func (s *subscription) completeBatch(batch []completion) {
 	for pause := store.RetryPause; ; pause = min(2*pause, time.Second) {
 		start := s.host.Processor.Timed.Now()
 
-		var (
-			owned   store.Keys
-			backlog *backlog
-		)
-
-		write := func(ctx context.Context, shard *store.DB) (err error) {
-			backlog = s.backlogOf(shard)
-			owned, err = queue.For(shard).Complete(ctx, completions)
-
-			return err
-		}
-
-		// onShard takes one context for waiting out an outage, and one for the write. Here both last for as long as the
-		// subscription may work.
-		waiting := s.life.working
-		err := onShard(waiting, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+		backlog, owned, err := s.writeCompletions(batch, completions)
 		// If resharding has spread the batch over several shards, halve it until each part is on one shard.
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
@@ -210,6 +211,26 @@ func (s *subscription) completeBatch(batch []completion) {
 
 		store.Sleep(s.life.working, pause)
 	}
+}
+
+// writeCompletions writes the completions of a batch in one transaction. It returns the backlog of their shard, and the
+// keys of the messages whose leases the subscription still had.
+func (s *subscription) writeCompletions(
+	batch []completion, completions []queue.Completion,
+) (b *backlog, owned store.Keys, err error) {
+	write := func(ctx context.Context, shard *store.DB) (err error) {
+		b = s.backlogOf(shard)
+		owned, err = queue.For(shard).Complete(ctx, completions)
+
+		return err
+	}
+
+	// onShard takes one context for waiting out an outage, and one for the write. Here both last for as long as the
+	// subscription may work.
+	waiting := s.life.working
+	err = onShard(waiting, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+
+	return b, owned, err
 }
 
 // freeSlots releases the slots that the deliveries still have.

@@ -59,22 +59,22 @@ func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.wider
 
 // advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.
 func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took time.Duration, err error, now time.Time) {
-	whole := from == queue.Cursor{}
-	back := whole || from == c.back
+	fromBeginning := from == queue.Cursor{}
+	coversBack := fromBeginning || from == c.back
 
 	if err == nil && f.Now != 0 { // Now is 0 if the engine needs no cursors
 		c.near = nextStart(f, limit, soonCommit)
 
-		if back {
+		if coversBack {
 			c.back = nextStart(f, limit, lateCommit)
 		}
 	}
 
-	if whole {
+	if fromBeginning {
 		c.wholeAt = now.Add(max(c.poll, min(restAfterFetch*took, longestRest)))
 	}
 
-	if back {
+	if coversBack {
 		c.backAt = now.Add(soonCommit)
 		c.widerAt = c.wholeAt
 	} else {
@@ -85,7 +85,8 @@ func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took tim
 // nextStart returns where the next fetch can start, without missing messages of transactions that take less than late.
 func nextStart(f queue.Fetched, limit int, late time.Duration) queue.Cursor {
 	safe := queue.Cursor{Due: f.Now - store.Time(late.Microseconds())}
-	if len(f.Messages) < limit || f.Last.Due >= safe.Due {
+	foundAllDue := len(f.Messages) < limit
+	if foundAllDue || f.Last.Due >= safe.Due {
 		return safe
 	}
 

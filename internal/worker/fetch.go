@@ -38,22 +38,7 @@ func (s *subscription) fetchAll(b *backlog) {
 		b.behind.Store(true)
 
 		for b.behind.Load() && !s.life.isEnding() {
-			var (
-				slots      int
-				deliveries []*delivery
-			)
-
-			leaseDue := func(ctx context.Context, _ *store.DB) (err error) {
-				slots = s.takeSlots(s.fetchLimit())
-				if slots == 0 {
-					return nil
-				}
-
-				deliveries, err = s.fetch(ctx, b, &cursor, slots)
-
-				return err
-			}
-			err := onShard(s.life.receiving, s.life.messages, b.shard, nil, leaseDue)
+			deliveries, slots, err := s.fetchIntoFreeSlots(b, &cursor)
 
 			isolated := s.dispatchFetched(b, deliveries)
 			if isolated {
@@ -79,6 +64,27 @@ func (s *subscription) fetchAll(b *backlog) {
 			pause = store.RetryPause
 		}
 	}
+}
+
+// fetchIntoFreeSlots reserves slots, and leases as many due messages. slots is the number of slots that it got. During
+// an outage it waits without any slots.
+func (s *subscription) fetchIntoFreeSlots(b *backlog, cursor *cursor) (deliveries []*delivery, slots int, err error) {
+	leaseDue := func(ctx context.Context, _ *store.DB) (err error) {
+		slots = s.takeSlots(s.fetchLimit())
+		if slots == 0 {
+			return nil
+		}
+
+		deliveries, err = s.fetch(ctx, b, cursor, slots)
+
+		return err
+	}
+
+	var noKeys []store.ShardKey // the shard is already known
+
+	err = onShard(s.life.receiving, s.life.messages, b.shard, noKeys, leaseDue)
+
+	return deliveries, slots, err
 }
 
 // fetchLimit returns how many slots one fetch may reserve. With several shards it leaves slots for the other shards,
@@ -119,7 +125,7 @@ func (s *subscription) fetch(
 	deliveries = make([]*delivery, 0, len(fetched.Messages))
 
 	for _, l := range fetched.Messages {
-		if d := s.admit(l, start); d != nil {
+		if d := s.deliverOrComplete(l, start); d != nil {
 			deliveries = append(deliveries, d)
 		}
 	}
@@ -128,7 +134,8 @@ func (s *subscription) fetch(
 	s.backlogs.wakeBehind(b)
 	cursor.advance(from, fetched, n, time.Since(start), err, time.Now())
 
-	if err != nil || len(fetched.Messages) == n {
+	moreMayBeDue := err != nil || len(fetched.Messages) == n
+	if moreMayBeDue {
 		return deliveries, err
 	}
 
@@ -142,9 +149,9 @@ func (s *subscription) fetch(
 	return deliveries, nil
 }
 
-// admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns
-// nil.
-func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
+// deliverOrComplete returns the delivery of a leased message. If the outcome is known without calling the handler, it
+// completes the message and returns nil.
+func (s *subscription) deliverOrComplete(l queue.Leased, start time.Time) *delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
 	if stored.Message == nil { // it cannot be read, or is no longer needed

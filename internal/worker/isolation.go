@@ -54,7 +54,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 
 	s.awaitDuringIsolation(s.workers.areIdle)
 
-	finished := func() bool { return true }
+	lastIsFinished := func() bool { return true } // no message has been dispatched yet
 
 	for range deliveries {
 		d := s.dispatchOne(b)
@@ -62,8 +62,8 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 			break
 		}
 
-		finished = d.recorded.Load
-		if !s.awaitDuringIsolation(finished) {
+		lastIsFinished = d.recorded.Load
+		if !s.awaitDuringIsolation(lastIsFinished) {
 			break
 		}
 	}
@@ -72,7 +72,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 	s.workers.Wake()
 
 	s.handlers.Go(func() { // a slow suspect goes on beside other messages, but not beside other suspects
-		pollUntil(s.life.working, finished)
+		pollUntil(s.life.working, lastIsFinished)
 		s.workers.isolation.taken.Store(false)
 	})
 }

@@ -25,7 +25,9 @@ func (s *slots) take(n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	switch noReader := !s.retryAt.IsZero(); {
+	noReader := !s.retryAt.IsZero()
+
+	switch {
 	case s.isPaused(), noReader && time.Now().Before(s.retryAt):
 		return 0
 	case noReader:

@@ -119,13 +119,13 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 	)
 
 	err := s.retryWhileLocked(waiting, func() error {
-		keys := shardKeysOf(arrivals, eventOfArrival)
-
-		return onShard(waiting, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) (err error) {
+		write := func(ctx context.Context, shard *store.DB) (err error) {
 			stored, start, err = queue.For(shard).Store(ctx, s.topic, &lease, arrivals)
 
 			return err
-		})
+		}
+
+		return onShard(waiting, s.life.messages, s.host.DB, shardKeysOf(arrivals, eventOfArrival), write)
 	})
 	if err != nil {
 		return 0, err
@@ -135,20 +135,31 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 
 	switch stored[0] {
 	case queue.StoredLeased:
-		claim = attempt.Claim{
-			Kind:    attempt.Leased,
-			Token:   store.Token{Key: d.Event.Key, Owner: lease.Owner, Number: lease.Number},
-			Ordered: d.row.orderingKey != 0,
-		}
-		d.extendLease(start)
-
-		if d.row.orderingKey != 0 { // see completeInTurn
-			d.forgotten = make(chan struct{})
-			ticketOf(d.arrived).KeepNext()
-		}
+		claim = d.adoptLease(lease, start)
 	case queue.StoredDue: // the event is processed, and its outputs are to be published
 		s.backlogs.wakeAll()
 	}
 
-	return stored[0], d.NoteStored(claim, d.Event.Fingerprint.Differs(arrivals[0].Recorded))
+	collides := d.Event.Fingerprint.Differs(arrivals[0].Recorded)
+
+	return stored[0], d.NoteStored(claim, collides)
+}
+
+// adoptLease gives a direct delivery the lease under which its message has just been stored, and returns the attempt's
+// new claim. The lease began at start or later.
+func (d *delivery) adoptLease(lease queue.Lease, start time.Time) attempt.Claim {
+	ordered := d.row.orderingKey != 0
+
+	d.extendLease(start)
+
+	if ordered { // the next message of the key has to wait until this message is completed, see completeInTurn
+		d.forgotten = make(chan struct{})
+		ticketOf(d.arrived).KeepNext()
+	}
+
+	return attempt.Claim{
+		Kind:    attempt.Leased,
+		Token:   store.Token{Key: d.Event.Key, Owner: lease.Owner, Number: lease.Number},
+		Ordered: ordered,
+	}
 }
