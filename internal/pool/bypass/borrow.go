@@ -41,20 +41,21 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 	s.waiting.Store(true)
 
-	held := 0
-	stuck := 0
+	heldChecks := 0  // checks in a row that found the whole pool held by handlers
+	stuckChecks := 0 // checks in a row that found the pool stuck, whoever holds it
 	isStuck := s.DB.WatchPool()
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
 		exhausted := pool.IsExhausted == nil || pool.IsExhausted()
 		kept, anyComing := s.countConnections()
+		handlersHoldAll := exhausted && pool.Size > 0 && kept >= pool.Size
 
-		held = extendSeries(held, exhausted && pool.Size > 0 && kept >= pool.Size && !anyComing)
-		stuck = extendSeries(stuck, isStuck() && !anyComing)
+		heldChecks = extendSeries(heldChecks, handlersHoldAll && !anyComing)
+		stuckChecks = extendSeries(stuckChecks, isStuck() && !anyComing)
 
 		switch {
-		case held >= starvedChecks:
+		case heldChecks >= starvedChecks:
 			cancel(errHeldByHandlers)
-		case stuck >= starvedChecks && s.Session.CanGiveWay():
+		case stuckChecks >= starvedChecks && s.Session.CanGiveWay():
 			lowered := s.DB.AdmitFewerHandlers()
 			if lowered {
 				cancel(errGivingWay)

@@ -103,11 +103,14 @@ func (w *lockWatch) check() (again bool) {
 	defer cancel()
 
 	err := w.Session.InspectLocks(ctx, w.inspect)
-	if err == nil {
+	gotConnection := err == nil
+
+	switch {
+	case gotConnection:
 		w.starvedSince = time.Time{}
-	} else if w.starvedSince.IsZero() {
+	case w.starvedSince.IsZero():
 		w.starvedSince = time.Now()
-	} else if time.Since(w.starvedSince) >= w.DB.Timing.Idle {
+	case time.Since(w.starvedSince) >= w.DB.Timing.Idle:
 		w.problem = fmt.Sprintf("may have waited for %s for a lock that this transaction holds (the pool has no "+
 			"connection left to check that)", w.DB.Timing.Idle)
 		w.rolledBack = true

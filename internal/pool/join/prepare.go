@@ -16,7 +16,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		return nil, err
 	}
 
-	s := &stmt{conn: c, query: query, onPool: c.driver.share(query, nil), preparedIn: c.uses}
+	s := &stmt{conn: c, query: query, onPool: c.driver.share(query), preparedIn: c.uses}
 
 	// A handler or a sql.Conn may hold the last real connection, so it must not wait for the pool to prepare the text.
 	holdsConnection := route.Scope != nil || route.Bypass != nil || c.real != nil
@@ -33,7 +33,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 			return nil, err
 		}
 
-		s.onPool = c.driver.share(query, prepared)
+		s.onPool = c.driver.addShared(query, prepared)
 	default:
 		if err := s.validate(ctx, route); err != nil {
 			return nil, err
@@ -80,15 +80,21 @@ type poolStmt struct {
 	users int
 }
 
-// share adds a user to the pool's prepared statement for query, and returns nil if the pool has none. If prepared is
-// not nil, it first becomes the pool's statement.
-func (d *Driver) share(query string, prepared *sql.Stmt) *poolStmt {
+// addShared makes prepared the pool's statement for query, with the caller as its first user.
+func (d *Driver) addShared(query string, prepared *sql.Stmt) *poolStmt {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if prepared != nil {
-		d.prepared[query] = &poolStmt{stmt: prepared}
-	}
+	shared := &poolStmt{stmt: prepared, users: 1}
+	d.prepared[query] = shared
+
+	return shared
+}
+
+// share adds a user to the pool's prepared statement for query, and returns nil if the pool has none.
+func (d *Driver) share(query string) *poolStmt {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
 	shared := d.prepared[query]
 	if shared != nil {

@@ -57,7 +57,8 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 
 	// The statement has a handler's context, but its transaction runs on the pool. The error depends on where that
 	// transaction was begun.
-	if outer != nil && outer.Scope == nil && route.Scope != nil {
+	missesHandlersTx := outer != nil && outer.Scope == nil && route.Scope != nil
+	if missesHandlersTx {
 		if !outer.startsInHandler() && bypass.Find(d.pool) != nil {
 			return Route{}, errOuterTx
 		}

@@ -43,7 +43,8 @@ func (sc *Scope) Query(
 	}
 	defer s.mu.Unlock()
 
-	if err := sc.awaitTurn(ctx, false); err != nil {
+	const forInTx = false
+	if err := sc.awaitTurn(ctx, forInTx); err != nil {
 		return nil, err
 	}
 

@@ -17,8 +17,9 @@ func (s *Session) admitByGuard(command sqltext.Command) error {
 	// statement: the guard sets a savepoint of its own there, which the release of an earlier savepoint would also
 	// release.
 	keepsTx := command == sqltext.DataCommand || (command == sqltext.SavepointCommand && !s.tx.Batch)
+	mayEndTx := !keepsTx
 
-	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
+	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, mayEndTx))
 }
 
 // noteFailedStatement engages the guard, because the server may have rolled back.

@@ -34,7 +34,9 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 	}
 
 	if mayConflict {
-		sc.overtake(false)
+		const byInTx = false
+
+		sc.overtake(byInTx)
 	}
 
 	return nil

@@ -39,7 +39,8 @@ type read struct {
 // note records a statement. It reports whether the statement repeats a read, and whether the handler seems to be
 // waiting.
 func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, polling bool) {
-	if !query.ReadsTable || query.LocksRows {
+	isUnlockedRead := query.ReadsTable && !query.LocksRows
+	if !isUnlockedRead {
 		if query.Access != sqltext.NoAccess {
 			d.writes++
 		}

@@ -75,7 +75,8 @@ func (sc *Scope) run(ctx context.Context, send func() error, start func() (state
 	}
 	defer sc.session.mu.Unlock()
 
-	if err := sc.awaitTurn(ctx, false); err != nil {
+	const forInTx = false
+	if err := sc.awaitTurn(ctx, forInTx); err != nil {
 		return err
 	}
 

@@ -196,7 +196,13 @@ func (s *Session) admitExposure() error {
 // unseen by the session, could give other results than on a pool.
 func (s *Session) checkExposure() error {
 	inUse := s.exposed.Load() && s.failure == nil
-	if !inUse || !s.followsSnapshot() || s.admitAccess(sqltext.NoAccess) {
+	if !inUse || !s.followsSnapshot() {
+		return nil
+	}
+
+	// NoAccess stands for no statement, so admitAccess judges only the exposure.
+	admitted := s.admitAccess(sqltext.NoAccess)
+	if admitted {
 		return nil
 	}
 

@@ -27,23 +27,17 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 
 		s.rollBackCanceled()
 
-		switch {
-		case s.failure != nil:
-			return s.handlerError()
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
-			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s",
-				sc.savepoint.abortedBy.Error())
-		case sc.savepoint != nil && sc.savepoint.ended:
-			return sql.ErrTxDone
+		if err := sc.checkUsable(ctx); err != nil {
+			return err
 		}
 
 		blocker := sc.blocker(forInTx)
 		if blocker == nil {
 			s.bufferResult()
 
-			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
+			top := s.innermost()
+			otherIsAborted := top != nil && top != sc.savepoint && top.abortedBy != nil
+			if otherIsAborted {
 				// The server refuses all statements until top is rolled back. The code that began top may have deferred
 				// its rollback, so roll back now.
 				_ = s.rollBack(top) // a failed rollback fails the session
@@ -59,6 +53,24 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 		} else {
 			blocker.shared = true
 		}
+	}
+}
+
+// checkUsable returns an error if the session has failed, or if ctx or the scope's savepoint has ended.
+func (sc *Scope) checkUsable(ctx context.Context) error {
+	sp := sc.savepoint
+
+	switch {
+	case sc.session.failure != nil:
+		return sc.session.handlerError()
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case sp == nil || !sp.ended:
+		return nil
+	case sp.abortedBy != nil:
+		return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s", sp.abortedBy.Error())
+	default:
+		return sql.ErrTxDone
 	}
 }
 

@@ -27,11 +27,11 @@ type accessCheck struct {
 	verb, second, previous token // the first two tokens of the statement, and the latest token
 	search                 searchCheck
 
-	queries   int  // SELECT and TABLE clauses
-	hasValues bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
-	hidden    bool // a stored function or a partial lock may read the snapshot
-	writes    bool // UPDATE or DELETE after WITH
-	refuted   bool // the text is ambiguous, or has several statements
+	queries     int  // SELECT and TABLE clauses
+	hasValues   bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
+	mayHideRead bool // a stored function or a partial lock may read the snapshot
+	writes      bool // UPDATE or DELETE after WITH
+	refuted     bool // the text is ambiguous, or has several statements
 }
 
 func (c *accessCheck) add(t token) {
@@ -59,9 +59,9 @@ func (c *accessCheck) add(t token) {
 	case t.is("update") && !previous.is("for"), t.is("delete"):
 		c.writes = true
 	case t.is("of") && (previous.is("update") || previous.is("share")): // FOR UPDATE OF locks only some tables
-		c.hidden = true
+		c.mayHideRead = true
 	case t == "(" && previous.isName() && !c.isInTableHead(): // a function call
-		c.hidden = c.hidden || !isBuiltIn(previous)
+		c.mayHideRead = c.mayHideRead || !isBuiltIn(previous)
 	}
 }
 
@@ -106,9 +106,9 @@ func (c *accessCheck) result(e Effects) Access {
 	switch {
 	case !c.isKnown():
 		return UnknownAccess
-	case !c.hidden && !current && e.ReadsTable:
+	case !c.mayHideRead && !current && e.ReadsTable:
 		return SnapshotRead
-	case c.hidden, subqueries > 0, e.ReadsTable && !e.LocksRows:
+	case c.mayHideRead, subqueries > 0, e.ReadsTable && !e.LocksRows:
 		return MixedAccess
 	case c.inserts():
 		return ValuesInsert

@@ -30,8 +30,8 @@ var (
 	unlockCalls = strings.Fields(`release_lock release_all_locks pg_advisory_unlock pg_advisory_unlock_shared
 		pg_advisory_unlock_all`)
 	// commitVerbs begin the statements that may commit, see Effects.MayCommit.
-	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize rename
-		revoke start truncate unlock`)
+	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize
+		rename revoke start truncate unlock`)
 	beforeName = []string{"table", "if", "not", "exists", "pg_temp."} // the words that may precede a new table's name
 )
 
@@ -67,8 +67,7 @@ func (c *effectsCheck) add(t token) {
 		e.ReleasesLock = e.ReleasesLock || function.isAny(unlockCalls)
 	case t.is("from"):
 		e.ReadsTable = e.ReadsTable || verb.is("select") || verb.is("with")
-	case previous.is("for") && (t.is("update") || t.is("share")), previous.is("share") && t.is("mode"),
-		previous.is("key") && (beforePrevious.is("for") || beforePrevious.is("no")) && (t.is("update") || t.is("share")):
+	case endsLockClause(beforePrevious, previous, t):
 		e.LocksRows = true
 	case !verb.is("create"): // the remaining cases concern only CREATE
 	case previous == verb && t.is("temporary"):
@@ -77,5 +76,18 @@ func (c *effectsCheck) add(t token) {
 		c.table = t.unqualified()
 	case beforePrevious.is("on") && previous.is("commit") && (t.is("delete") || t.is("drop")):
 		e.Staging = append(e.Staging, Staging{Name: string(c.table), Dropped: t.is("drop")})
+	}
+}
+
+// endsLockClause reports whether three consecutive tokens end with a clause that locks rows.
+func endsLockClause(first, second, last token) bool {
+	switch {
+	case second.is("share"): // LOCK IN SHARE MODE
+		return last.is("mode")
+	case second.is("for"), // FOR UPDATE, FOR SHARE
+		second.is("key") && (first.is("for") || first.is("no")): // FOR KEY SHARE, FOR NO KEY UPDATE
+		return last.is("update") || last.is("share")
+	default:
+		return false
 	}
 }

@@ -10,12 +10,12 @@ type searchCheck struct {
 	previous token
 	clause   token // SET or WHERE; "" before both
 
-	changed  []string // the columns that SET assigns
-	joins    bool     // the statement names several tables
-	hasKey   bool     // WHERE compares a column with given values
-	hasState bool     // SET changes a column that WHERE compares
-	hasID    bool     // WHERE compares the column "id"
-	widens   bool     // WHERE has OR or NOT, so it may match more rows than the given id
+	changed    []string // the columns that SET assigns
+	joins      bool     // the statement names several tables
+	hasKey     bool     // WHERE compares a column with given values
+	changesKey bool     // SET changes a column that WHERE compares
+	hasID      bool     // WHERE compares the column "id"
+	widens     bool     // WHERE has OR or NOT, so it may match more rows than the given id
 }
 
 func (c *searchCheck) add(t token) {
@@ -37,7 +37,7 @@ func (c *searchCheck) add(t token) {
 		} else {
 			c.hasKey = true
 			c.hasID = c.hasID || column == "id"
-			c.hasState = c.hasState || slices.Contains(c.changed, column)
+			c.changesKey = c.changesKey || slices.Contains(c.changed, column)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func (c *searchCheck) result() Access {
 		return CurrentAccess
 	case c.hasID && !c.widens:
 		return RowWrite
-	case c.hasKey && !c.hasState, !c.clause.is("where"), len(c.changed) == 0:
+	case c.hasKey && !c.changesKey, !c.clause.is("where"), len(c.changed) == 0:
 		// WHERE compares only columns that SET leaves alone, or there is no WHERE, or the statement is a DELETE.
 		return KeyedWrite
 	default: // at READ COMMITTED, such an UPDATE skips the rows that an open transaction is changing to match
