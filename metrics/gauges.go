@@ -97,30 +97,32 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
-	}
-
 	health, err := g.queryHealth(ib)
 	if err != nil {
-		gauge(g.up, 0)
+		sendGauge(ch, g.up, 0)
 
 		return
 	}
 
 	g.states.collect(ch, health)
 
-	stats := health.Stats
+	sendGauge(ch, g.up, oneIf(!health.Stats.Outage))
+	g.collectTables(ch, health.Stats)
+	g.collectConsumers(ch, health.Stats)
+	g.collectUpkeep(ch, health.Stats)
+}
 
-	gauge(g.up, oneIf(!stats.Outage))
-	gauge(g.partitions, float64(stats.Partitions))
-	gauge(g.bytes, float64(stats.Bytes))
-	gauge(g.retention, stats.Retention.Seconds())
+func (g *gauges) collectTables(ch chan<- prometheus.Metric, stats inbox.Stats) {
+	sendGauge(ch, g.partitions, float64(stats.Partitions))
+	sendGauge(ch, g.bytes, float64(stats.Bytes))
+	sendGauge(ch, g.retention, stats.Retention.Seconds())
 
 	if !stats.OldestPartition.IsZero() {
-		gauge(g.partitionEnd, seconds(stats.OldestPartition))
+		sendGauge(ch, g.partitionEnd, unixSeconds(stats.OldestPartition))
 	}
+}
 
+func (g *gauges) collectConsumers(ch chan<- prometheus.Metric, stats inbox.Stats) {
 	for consumer, c := range g.byLabel(stats.Consumers) {
 		counts := map[inbox.State]int64{
 			inbox.StateReceived: c.Received,
@@ -129,17 +131,17 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 			inbox.StateDead:     c.Dead,
 		}
 		for state, n := range counts {
-			gauge(g.events, float64(n), consumer, string(state))
+			sendGauge(ch, g.events, float64(n), consumer, string(state))
 		}
 
-		gauge(g.atLeast, oneIf(c.AtLeast), consumer)
-		gauge(g.blocked, float64(c.BlockedKeys), consumer)
-		gauge(g.oldest, c.OldestUnprocessed.Seconds(), consumer)
+		sendGauge(ch, g.atLeast, oneIf(c.AtLeast), consumer)
+		sendGauge(ch, g.blocked, float64(c.BlockedKeys), consumer)
+		sendGauge(ch, g.oldest, c.OldestUnprocessed.Seconds(), consumer)
 	}
 
 	for consumer, u := range g.unpublishedByLabel(stats.Unpublished) {
-		gauge(g.unpublished, float64(u.Events), consumer)
-		gauge(g.oldestUnpublished, u.Oldest.Seconds(), consumer)
+		sendGauge(ch, g.unpublished, float64(u.Events), consumer)
+		sendGauge(ch, g.oldestUnpublished, u.Oldest.Seconds(), consumer)
 	}
 
 	paused := make(map[string]bool) // consumers may share a label
@@ -148,23 +150,27 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	for label := range paused {
-		gauge(g.paused, 1, label)
+		sendGauge(ch, g.paused, 1, label)
 	}
+}
 
+func (g *gauges) collectUpkeep(ch chan<- prometheus.Metric, stats inbox.Stats) {
 	for _, u := range stats.Upkeep {
 		if !u.LastSuccess.IsZero() {
-			gauge(g.succeeded, seconds(u.LastSuccess), u.Duty)
+			sendGauge(ch, g.succeeded, unixSeconds(u.LastSuccess), u.Duty)
 		}
 
 		if !u.LastFailure.IsZero() {
-			gauge(g.failed, seconds(u.LastFailure), u.Duty)
+			sendGauge(ch, g.failed, unixSeconds(u.LastFailure), u.Duty)
 		}
 	}
 }
 
 // queryHealth queries the database, or waits for a query that is already running.
 func (g *gauges) queryHealth(ib *inbox.Inbox) (inbox.Health, error) {
-	answer, err, _ := g.queries.Do("", func() (any, error) {
+	const onlyKey = "" // all scrapes ask the same question
+
+	answer, err, _ := g.queries.Do(onlyKey, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), g.timeout)
 		defer cancel()
 
@@ -217,7 +223,11 @@ func (g *gauges) unpublishedByLabel(stats []inbox.UnpublishedStats) map[string]i
 	return sums
 }
 
-func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
+func sendGauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
+	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+}
+
+func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
 func oneIf(b bool) float64 {
 	if b {

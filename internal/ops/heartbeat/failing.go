@@ -52,14 +52,14 @@ func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 	defer f.mu.Unlock()
 
 	e := f.events[key]
-	if e == nil || now.Sub(e.last) > keepFailure {
-		if e == nil {
-			fits := f.makeRoom(now)
-			if !fits {
-				return
-			}
+	if e == nil {
+		fits := f.makeRoom(now)
+		if !fits {
+			return
 		}
+	}
 
+	if e == nil || now.Sub(e.last) > keepFailure {
 		e = &failure{source: identity.Printable(ev.Source), eventID: identity.Printable(ev.ID), first: now, last: now}
 		f.events[key] = e
 	}

@@ -61,9 +61,9 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 		}
 	}
 
-	wrapped := int(t.Unnamed.Load())
-	if len(quiet) == 0 || wrapped < len(quiet) {
-		return wrapped == 0
+	quietWithMiddleware := int(t.Unnamed.Load())
+	if len(quiet) == 0 || quietWithMiddleware < len(quiet) {
+		return quietWithMiddleware == 0
 	}
 
 	for name, c := range t.all() {
@@ -78,7 +78,7 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 		}
 	}
 
-	return wrapped == len(quiet)
+	return quietWithMiddleware == len(quiet)
 }
 
 // IsRun reports whether a live process is known to run the consumer with this printable name.

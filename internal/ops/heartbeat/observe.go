@@ -50,27 +50,38 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 			continue
 		}
 
-		state := counters.observe()
-		counts := state.follow(w.last.Consumers[name], now)
-
-		added := Series{}
-		if counts != (Counts{}) {
-			added[minuteOf(now)] = Point{Counts: counts}
-		}
-
 		_, handlerRuns := handlers[consumer]
-		state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(w.last.Consumers[name].Readiness))
-		next.Consumers[name] = state
+		w.observeConsumer(&next, name, counters, handlerRuns)
+
+		// Once all routers have ended, no further consumer can appear.
 		routersHaveEnded := counters.isHandler && len(handlers) == 0
 		next.ListsAll = next.ListsAll || routersHaveEnded
-		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
-
-		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {
-			next.Recent[name] = recent
-		}
 	}
 
 	return next
+}
+
+// observeConsumer adds a consumer to the next heartbeat: its state, its failing events and its recent counts.
+func (w *Writer) observeConsumer(next *Beat, name string, counters *Consumer, handlerRuns bool) {
+	previous := w.last.Consumers[name]
+
+	state := counters.observe()
+	increase := state.follow(previous, next.At)
+	state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(previous.Readiness))
+	next.Consumers[name] = state
+
+	next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
+
+	minute := minuteOf(next.At)
+
+	added := Series{}
+	if increase != (Counts{}) {
+		added[minute] = Point{Counts: increase}
+	}
+
+	if recent := w.last.Recent[name].merge(added, minute); len(recent) > 0 {
+		next.Recent[name] = recent
+	}
 }
 
 const libraryPath = "github.com/watermill-inbox/inbox"

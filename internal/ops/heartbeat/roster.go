@@ -80,22 +80,26 @@ func addToRoster(ctx context.Context, db *store.DB, tx *store.Tx, b Beat, consum
 	var rows []store.Note
 
 	for _, name := range consumers {
-		e := b.entryOf(name)
+		before, known := roster[name]
+		if !known && len(roster) >= maxEntries {
+			continue
+		}
 
-		if before, known := roster[name]; known {
+		e := b.entryOf(name)
+		state := b.Consumers[name]
+
+		if known {
 			e.Started = max(e.Started, before.Started)
 			e.Steady = before.Steady
 
 			// Only a message shows the topic, so a process that has had no message keeps the known topic.
-			if b.Consumers[name].Counts == (Counts{}) && e.Topic == "" {
+			if state.Counts == (Counts{}) && e.Topic == "" {
 				e.Topic = before.Topic
 			}
-		} else if len(roster) >= maxEntries {
-			continue
 		}
 
-		if c := b.Consumers[name]; b.isSteady(c) {
-			e.Steady = max(e.Steady, b.readyUntil(c.Readiness))
+		if b.isSteady(state) {
+			e.Steady = max(e.Steady, b.readyUntil(state.Readiness))
 		}
 
 		roster[name] = e

@@ -17,28 +17,33 @@ type Run struct {
 // process is assumed to run the consumers that its program has run before, unless its subscriptions or the other
 // processes show otherwise.
 func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
-	r.Process = p
-	r.State, runs = p.Consumers[e.Consumer]
+	state, isReported := p.Consumers[e.Consumer]
+	r = Run{Process: p, State: state}
 
 	// A preset announces its subscription before the first message (package readiness). That announcement stands in
 	// while the process knows nothing else about the consumer's subscription.
 	announced, isAnnounced := p.Topics[e.Topic]
 
-	subscriptionUnknown := r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == ""
+	subscriptionUnknown := state.Topic == "" && !state.Subscribed && state.Unready == ""
 	if isAnnounced && subscriptionUnknown {
 		r.State.Readiness = announced
 		r.State.Topic = e.Topic
 	}
 
 	switch {
-	case runs || !e.Middleware: // a process always reports the consumers of the inbox's subscribers
-		return r, runs
+	case isReported:
+		return r, true
+	case !e.Middleware: // a process always reports the consumers of the inbox's subscribers
+		return r, false
 	case len(p.Handlers) > 0 && !e.unnamed: // inbox.Plugin has listed the handlers
 		return r, slices.Contains(p.Handlers, e.Consumer)
-	case (p.ListsAll && !e.OnDemand) || p.Program != e.Program: // a complete list lacks it, or another program runs it
+	case p.ListsAll && !e.OnDemand: // the process's list of consumers is complete, and lacks this consumer
+		return r, false
+	case p.Program != e.Program:
 		return r, false
 	}
 
+	// Assume that the process runs the consumer, unless it has announced only other topics, or has another role.
 	maySubscribe := isAnnounced || e.Topic == "" || len(p.Topics) == 0
 	showsOtherRole := func(other Process) bool { return p.hasOtherRoleThan(other, e.Consumer) }
 	r.Assumed = maySubscribe && !slices.ContainsFunc(others, showsOtherRole)

@@ -36,6 +36,12 @@ func NewWriter(db *store.DB, t *Tracker) *Writer {
 // limits keep a frozen process from holding up the others.
 var limits = store.Limits{Lock: time.Second}
 
+// The values of the parameter stopped, which marks the last heartbeat of a process.
+const (
+	stillRunning = false
+	hasStopped   = true
+)
+
 // Run writes heartbeats until ctx ends, and then records that the process has stopped. Concurrent calls take turns.
 func (w *Writer) Run(ctx context.Context) {
 	select {
@@ -50,7 +56,7 @@ func (w *Writer) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !w.db.Outages.IsUnavailable() {
 			w.askSubscribers(ctx)
-			written := w.beat(ctx, false)
+			written := w.beat(ctx, stillRunning)
 
 			// Every process deletes expired documents once, because in a crash loop no process lives long enough to
 			// lead the upkeep.
@@ -69,7 +75,7 @@ func (w *Writer) Run(ctx context.Context) {
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.db.Timing.Resign)
 		defer cancel()
 
-		w.beat(stopping, true)
+		w.beat(stopping, hasStopped)
 	}
 }
 
@@ -102,11 +108,13 @@ func (w *Writer) beat(ctx context.Context, stopped bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, w.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	err := w.write(ctx, stopped, true)
+	const withSharedLock, withoutSharedLock = true, false
+
+	err := w.write(ctx, stopped, withSharedLock)
 	if w.db.Engine.ClassifyError(err) == store.Locked {
 		// Another process's lock must not make this process look dead, so write only the heartbeat, which needs no
 		// shared lock.
-		err = w.write(ctx, stopped, false)
+		err = w.write(ctx, stopped, withoutSharedLock)
 	}
 
 	w.logFailure(ctx, "Inbox could not write its heartbeat", err)
@@ -144,7 +152,7 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 
 		var rows []store.Note
 
-		if mayLock && len(next.Recent) > 0 && (stopped || hasEndedMinute(next.Recent, minuteOf(now))) {
+		if mayLock && next.hasCountsForHistories() {
 			rows, err = addToHistories(ctx, w.db, tx, next.Recent, minuteOf(now))
 			if err != nil {
 				return err
@@ -176,4 +184,10 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 	}
 
 	return nil
+}
+
+// hasCountsForHistories reports whether the recent counts should move to the consumers' histories now, because a minute
+// has ended or the process stops.
+func (b Beat) hasCountsForHistories() bool {
+	return len(b.Recent) > 0 && (b.Stopped || hasEndedMinute(b.Recent, minuteOf(b.At)))
 }

@@ -23,11 +23,11 @@ func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress fun
 	events := int64(0)
 
 	for _, part := range []Part{ProcessedEvents, Outputs, Steps} {
-		err := o.eachChunk(ctx, part, func(r *chunk) error {
+		err := o.eachChunk(ctx, part, func(c *chunk) error {
 			var n int64
 
 			err := to.Write(ctx, func(tx *store.Tx) (err error) {
-				n, err = For(to).insert(ctx, tx, part, r)
+				n, err = For(to).insert(ctx, tx, part, c)
 
 				return err
 			})
@@ -74,8 +74,8 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 		}
 
 		for _, part := range []Part{UnfinishedEvents, StoredMessages} {
-			err := o.eachChunk(ctx, part, func(r *chunk) error {
-				n, err := For(to).insert(ctx, tx, part, r)
+			err := o.eachChunk(ctx, part, func(c *chunk) error {
+				n, err := For(to).insert(ctx, tx, part, c)
 				if part == UnfinishedEvents {
 					events += n
 				}
@@ -87,21 +87,26 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 			}
 		}
 
-		for _, consumer := range report.Paused {
-			var record string
-			if p, ok := report.Pauses[consumer]; ok {
-				record = p.encode()
-			}
-
-			if err := For(to).Pause(ctx, tx, consumer, record); err != nil {
-				return err
-			}
-		}
-
-		return nil
+		return For(to).writePauses(ctx, tx, report)
 	})
 
 	return events, err
+}
+
+// writePauses pauses the consumers that are paused in the report of another inbox.
+func (o *Operator) writePauses(ctx context.Context, tx *store.Tx, report Report) error {
+	for _, consumer := range report.Paused {
+		var record string
+		if p, ok := report.Pauses[consumer]; ok {
+			record = p.encode()
+		}
+
+		if err := o.Pause(ctx, tx, consumer, record); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 var (
@@ -129,29 +134,36 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 		return err
 	}
 
-	// Two connection strings may lead to one database. So write a step under a random key to the destination as a mark,
-	// look for that step in the source, and delete it again.
-	mark := identity.Key(uuid.New())
-
-	err = to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
-	if err != nil {
-		return err
-	}
-
-	_, marks, err := o.Details(ctx, mark)
-
-	if _, err := For(to).ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
-		return err
-	}
+	same, err := o.isSameInbox(ctx, to)
 
 	switch {
 	case err != nil:
 		return err
-	case len(marks) > 0:
+	case same:
 		return errSameInbox
 	case len(unfinished) > 0:
 		return errUnfinished
 	}
 
 	return nil
+}
+
+// isSameInbox reports whether to has the same tables as o, since two connection strings may lead to one database. It
+// writes a step under a random key to the destination as a mark, looks for the mark in the source, and deletes it.
+func (o *Operator) isSameInbox(ctx context.Context, to *store.DB) (bool, error) {
+	mark := identity.Key(uuid.New())
+
+	err := to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
+	if err != nil {
+		return false, err
+	}
+
+	_, marks, lookupErr := o.Details(ctx, mark)
+
+	// The mark is deleted even if the lookup has failed.
+	if _, err := For(to).ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
+		return false, err
+	}
+
+	return len(marks) > 0, lookupErr
 }

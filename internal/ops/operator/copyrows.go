@@ -51,14 +51,14 @@ const (
 // chunk has the rows of one INSERT.
 type chunk struct {
 	values []any
-	n      int
+	rows   int
 	bytes  int
 }
 
 // eachChunk reads all rows of a part, and calls write for each chunk. It uses the same kind of transaction as a
 // handler, because the settings of the inbox's own transactions would make PostgreSQL read the whole table through an
 // index.
-func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
+func (o *Operator) eachChunk(ctx context.Context, part Part, write func(c *chunk) error) error {
 	tx, err := o.db.Begin(ctx, nil)
 	if err != nil {
 		return err
@@ -69,25 +69,25 @@ func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk
 		return err
 	}
 
-	r := &chunk{}
+	c := &chunk{}
 
 	err = tx.Each(ctx, func(found *sql.Rows) error {
-		err := r.add(found, columns[part])
-		if err == nil && (r.n == maxCopied || r.bytes >= maxCopiedBytes) {
-			err = write(r)
-			r = &chunk{}
+		err := c.add(found, columns[part])
+		if err == nil && (c.rows == maxCopied || c.bytes >= maxCopiedBytes) {
+			err = write(c)
+			c = &chunk{}
 		}
 
 		return err
 	}, o.CopyStatements(part).Read)
-	if err == nil && r.n > 0 {
-		err = write(r)
+	if err == nil && c.rows > 0 {
+		err = write(c)
 	}
 
 	return err
 }
 
-func (r *chunk) add(found *sql.Rows, kinds string) error {
+func (c *chunk) add(found *sql.Rows, kinds string) error {
 	row := make([]any, len(kinds))
 
 	for i, kind := range kinds {
@@ -108,29 +108,29 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 	for _, value := range row {
 		switch v := value.(type) {
 		case *[]byte:
-			r.bytes += len(*v)
+			c.bytes += len(*v)
 			// Some drivers read an empty value as nil, which would be written as NULL.
-			r.values = append(r.values, append([]byte{}, *v...))
+			c.values = append(c.values, append([]byte{}, *v...))
 		case *sql.NullInt64:
-			r.values = append(r.values, *v)
+			c.values = append(c.values, *v)
 		case *sql.NullString:
-			r.values = append(r.values, *v)
+			c.values = append(c.values, *v)
 		}
 	}
 
-	r.n++
+	c.rows++
 
 	return nil
 }
 
 // insert inserts the rows that do not exist yet, and returns their number.
-func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (n int64, err error) {
-	c := o.CopyStatements(part)
+func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, c *chunk) (n int64, err error) {
+	statements := o.CopyStatements(part)
 
-	for _, end := range c.Ends {
-		statement := c.Write + strings.Repeat(c.Row+", ", r.n-1) + c.Row + end
+	for _, end := range statements.Ends {
+		statement := statements.Write + strings.Repeat(statements.Row+", ", c.rows-1) + statements.Row + end
 
-		n, err = tx.Exec(ctx, tx.SQL.Rebind(statement), r.values...)
+		n, err = tx.Exec(ctx, tx.SQL.Rebind(statement), c.values...)
 		if err != nil {
 			return 0, err
 		}

@@ -17,6 +17,9 @@ type Bookmark struct {
 // beforeFirst is where the search of a place starts. It is the highest position, because searches run downwards.
 var beforeFirst = store.Position{At: store.Never, Seq: math.MaxInt64, Key: identity.LastKey}
 
+// nextPlace returns the bookmark at the start of the following place.
+func (b Bookmark) nextPlace() Bookmark { return Bookmark{b.Place + 1, beforeFirst} }
+
 // IsEnd reports whether everything has been searched.
 func (b Bookmark) IsEnd() bool { return b.Place == endOfPlaces }
 

@@ -30,7 +30,7 @@ func (o *Operator) RequeueEdited(
 	keys := []identity.Key{key}
 
 	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, c, keys, true)
+		entries, locked, err := o.lockEntries(ctx, c, keys, withMessages)
 		if err != nil {
 			return 0, err
 		}
@@ -61,7 +61,8 @@ func (o *Operator) RequeueEdited(
 			return 0, err
 		}
 
-		return c.Requeue(ctx, wire.Record{At: at.UTC(), Kind: wire.Edited}) // the time pairs it with the edit's record
+		// The entry in the message's history gets the time of the edit's resolution, so that readers can pair them.
+		return c.Requeue(ctx, wire.Record{At: at.UTC(), Kind: wire.Edited})
 	})
 	if err == nil && n == 0 {
 		return ErrChanged

@@ -50,6 +50,12 @@ const (
 	stateUnprocessed = "unprocessed"
 )
 
+// The values of the parameter messages, which says whether entries are read with their stored messages.
+const (
+	withMessages    = true
+	withoutMessages = false
+)
+
 func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	entries, err := o.plainEntriesOf(ctx, tx, keys, messages)
 	if err != nil {

@@ -22,19 +22,20 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 	start := time.Now()
 
 	for {
-		var n int64
-
-		n, keys, err = o.eraseWithLinks(ctx, keys, make(store.Keys), d)
+		visited := make(store.Keys)
+		n, busy, err := o.eraseWithLinks(ctx, keys, visited, d)
 		erased += n
 
 		switch {
-		case err != nil || len(keys) == 0:
+		case err != nil || len(busy) == 0:
 			return erased, err
 		case time.Since(start) > o.db.Timing.Erase:
 			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; "+
 				"try again, or pause their consumer first",
-				store.ErrInFlight, len(keys), keys[0])
+				store.ErrInFlight, len(busy), busy[0])
 		}
+
+		keys = busy
 
 		store.Sleep(ctx, pause)
 	}
@@ -50,13 +51,13 @@ func (o *Operator) eraseWithLinks(
 		visited[key] = true
 	}
 
-	links := make(map[identity.Key][]identity.Key)
+	postponed := make(map[identity.Key][]identity.Key)
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
 		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
 		n += erased
 		busy = append(busy, left.busy...)
-		maps.Copy(links, left.links)
+		maps.Copy(postponed, left.postponed)
 
 		return err
 	})
@@ -64,21 +65,27 @@ func (o *Operator) eraseWithLinks(
 		return n, busy, err
 	}
 
-	for key, linked := range links {
-		var erased int64
-
-		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
-		if err == nil && len(left) == 0 {
-			// The linked keys are now visited, so this call no longer postpones key for them.
-			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
-		}
-
-		n += erased
+	for key, linked := range postponed {
+		_, busyLinked, err := o.eraseWithLinks(ctx, linked, visited, d)
 		if err != nil {
 			return n, busy, err
 		}
 
-		if len(left) > 0 {
+		if len(busyLinked) > 0 {
+			busy = append(busy, key)
+
+			continue
+		}
+
+		// The linked keys are now visited, so this call no longer postpones key for them.
+		erased, stillBusy, err := o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
+		n += erased
+
+		if err != nil {
+			return n, busy, err
+		}
+
+		if len(stillBusy) > 0 {
 			busy = append(busy, key)
 		}
 	}
@@ -88,15 +95,19 @@ func (o *Operator) eraseWithLinks(
 
 // unerased has the keys that a transaction has left alone.
 type unerased struct {
-	busy  []identity.Key                  // their messages are in use
-	links map[identity.Key][]identity.Key // their linked keys, which must be erased first
+	busy      []identity.Key                  // the keys whose messages a worker has leased
+	postponed map[identity.Key][]identity.Key // for each postponed key, the linked keys that must be erased first
+}
+
+func (u unerased) has(key identity.Key) bool {
+	return slices.Contains(u.busy, key) || u.postponed[key] != nil
 }
 
 func (o *Operator) eraseOnShard(
 	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
 ) (n int64, left unerased, err error) {
 	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, c, keys, false)
+		entries, locked, err := o.lockEntries(ctx, c, keys, withoutMessages)
 		if err != nil {
 			return 0, err
 		}
@@ -108,7 +119,7 @@ func (o *Operator) eraseOnShard(
 		var erased []Entry
 
 		links := make(map[identity.Key][]store.Link)
-		left = unerased{links: make(map[identity.Key][]identity.Key)}
+		left = unerased{postponed: make(map[identity.Key][]identity.Key)}
 
 		for _, e := range entries {
 			links[e.Key], err = c.Tx.ReadLinks(ctx, e.Key)
@@ -120,7 +131,7 @@ func (o *Operator) eraseOnShard(
 			case e.isInUse(locked):
 				left.busy = append(left.busy, e.Key)
 			case len(linked) > 0:
-				left.links[e.Key] = linked
+				left.postponed[e.Key] = linked
 			default:
 				erased = append(erased, e)
 			}
@@ -132,11 +143,8 @@ func (o *Operator) eraseOnShard(
 
 		// Start from keys and not from the entries: an event whose attempts have all been rolled back has steps, but no
 		// record and therefore no entry.
-		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
-			return slices.Contains(left.busy, key) || left.links[key] != nil
-		})
-
-		if err := c.DeleteResults(ctx, idle); err != nil {
+		erasable := slices.DeleteFunc(slices.Clone(keys), left.has)
+		if err := c.DeleteResults(ctx, erasable); err != nil {
 			return 0, err
 		}
 

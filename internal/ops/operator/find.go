@@ -33,26 +33,35 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 		return o.entriesOf(ctx, tx, keys, !brief)
 	})
 
-	exact := make(map[[2]string]bool)
-
-	for _, e := range entries {
-		if e.Event.ID == id {
-			exact[[2]string{e.Event.Consumer, e.Event.Source}] = true
-		}
-	}
-
-	entries = slices.DeleteFunc(entries, func(e Entry) bool {
-		return e.Event.ID != id && exact[[2]string{e.Event.Consumer, e.Event.Source}]
-	})
+	entries = preferExactID(entries, id)
 	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
 
 	return entries, err
 }
 
+// preferExactID removes the other spellings of id, for each consumer and source that has an event with exactly this id.
+func preferExactID(entries []Entry, id string) []Entry {
+	type scope struct{ consumer, source string }
+
+	hasExactID := make(map[scope]bool)
+
+	for _, e := range entries {
+		if e.Event.ID == id {
+			hasExactID[scope{e.Event.Consumer, e.Event.Source}] = true
+		}
+	}
+
+	return slices.DeleteFunc(entries, func(e Entry) bool {
+		return e.Event.ID != id && hasExactID[scope{e.Event.Consumer, e.Event.Source}]
+	})
+}
+
 // Details returns the encoded outputs of an event, and the results of its steps.
 func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []store.Step, err error) {
+	const withOutputs = true
+
 	steps, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]store.Step, error) {
-		r, err := o.db.Ledger.Record(ctx, tx, key, true)
+		r, err := o.db.Ledger.Record(ctx, tx, key, withOutputs)
 		if err != nil {
 			return nil, err
 		}

@@ -27,6 +27,9 @@ const (
 	endOfPlaces
 )
 
+// hasMessages reports whether the rows of the place are stored messages.
+func (p Place) hasMessages() bool { return p == InUnfinished || p == InDeadLetters }
+
 func (s Search) covers(place Place) bool {
 	switch place {
 	case InUnfinished:
@@ -141,7 +144,9 @@ const (
 func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e Entry, text []byte) (string, error) {
 	switch place {
 	case InOutputs:
-		record, err := o.db.Ledger.Record(ctx, tx, e.Key, true)
+		const withOutputs = true
+
+		record, err := o.db.Ledger.Record(ctx, tx, e.Key, withOutputs)
 		if err == nil && outputsContain(record.Outputs, text) {
 			return PartOutput, nil
 		}

@@ -147,7 +147,7 @@ func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers
 		return err
 	}
 
-	blocking, err := o.entriesOf(ctx, tx, KeysOf(page), false)
+	blocking, err := o.entriesOf(ctx, tx, KeysOf(page), withoutMessages)
 
 	counts := make(map[string]int64)
 	for _, e := range blocking {

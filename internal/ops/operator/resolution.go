@@ -78,7 +78,9 @@ func (o *Operator) recordResolutions(
 // error, and keeps the other facts.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
-	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
+
+	// If the handler has already succeeded, the action gives up only the outputs that still wait to be published.
+	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero())
 
 	if now.Before(e.ReceivedAt) { // the clock has gone back
 		r.At = e.ReceivedAt // decodeResolution would ignore an earlier time

@@ -23,7 +23,7 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, 
 // messages, dead letters and processed events.
 func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, c, keys, false)
+		entries, locked, err := o.lockEntries(ctx, c, keys, withoutMessages)
 		if err != nil {
 			return 0, err
 		}
@@ -60,7 +60,7 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decisi
 func (o *Operator) DiscardOlder(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, kind wire.ResolutionKind, d Decision,
 ) (int, error) {
-	entries, err := o.plainEntriesOf(ctx, tx, keys, false)
+	entries, err := o.plainEntriesOf(ctx, tx, keys, withoutMessages)
 	if err != nil {
 		return 0, err
 	}

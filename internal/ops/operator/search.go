@@ -36,16 +36,24 @@ const (
 // budget is the work that a call may still do on each shard.
 type budget struct{ rows, bytes, misses int }
 
-func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 0 }
+func fullBudget() budget { return budget{rows: maxScanned, bytes: maxScannedBytes, misses: maxMisses} }
+
+func (b *budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 0 }
+
+func (b *budget) lowerTo(other budget) {
+	b.rows = min(b.rows, other.rows)
+	b.bytes = min(b.bytes, other.bytes)
+	b.misses = min(b.misses, other.misses)
+}
 
 // SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
 func (o *Operator) SearchPlaces(
 	ctx context.Context, s Search, from Bookmark,
 ) (found []Match, next Bookmark, err error) {
 	wanted := s.Limit
-	left := budget{maxScanned, maxScannedBytes, maxMisses}
+	left := fullBudget()
 
-	for next = from; ; next = (Bookmark{next.Place + 1, beforeFirst}) {
+	for next = from; ; next = next.nextPlace() {
 		if !next.IsEnd() && !s.covers(next.Place) {
 			continue
 		}
@@ -80,7 +88,7 @@ func (o *Operator) SearchDeadLetters(
 	ctx context.Context, s Search, from store.Position,
 ) (found []Entry, next store.Position, err error) {
 	s.State = stateDead
-	left := budget{maxScanned, maxScannedBytes, maxMisses}
+	left := fullBudget()
 
 	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &left)
 	for _, m := range matches {
@@ -98,13 +106,13 @@ func (o *Operator) searchPlace(
 	initial := *left
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		more, reached, rest, err := For(shard).searchShard(ctx, s, from, initial)
-		matches = append(matches, more...)
-		if comparePositions(reached, next) > 0 {
-			next = reached // all shards are scanned down to here
-		}
+		result, err := For(shard).searchShard(ctx, s, from, initial)
+		matches = append(matches, result.matches...)
+		left.lowerTo(result.left)
 
-		*left = budget{min(left.rows, rest.rows), min(left.bytes, rest.bytes), min(left.misses, rest.misses)}
+		if comparePositions(result.reached, next) > 0 {
+			next = result.reached // all shards are scanned down to here
+		}
 
 		return err
 	})
@@ -121,46 +129,53 @@ func (o *Operator) searchPlace(
 	return matches, next, err
 }
 
+// shardResult is the result of searching one place on one shard.
+type shardResult struct {
+	matches []Match
+	reached store.Position // the last position that was scanned, or zero at the end of the place
+	left    budget
+}
+
+// searchShard scans one place page by page, until it has s.Limit matches, the budget is used up, or the place ends.
 func (o *Operator) searchShard(
 	ctx context.Context, s Search, from Bookmark, initial budget,
-) (found []Match, next store.Position, left budget, err error) {
+) (result shardResult, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
-		found = nil // the transaction may be retried
-		next = from.Position
-		left = initial
+		result = shardResult{reached: from.Position, left: initial} // the transaction may be retried
 		scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place))
 
-		for left.remains() {
-			page, err := scan(next)
+		for result.left.remains() {
+			page, err := scan(result.reached)
 			if err != nil {
 				return err
 			}
 
-			matches, read, err := o.readMatches(ctx, tx, s, from.Place, page, s.Limit-len(found))
+			matches, entriesRead, err := o.readMatches(ctx, tx, s, from.Place, page, s.Limit-len(result.matches))
 			if err != nil {
 				return err
 			}
 
-			left.rows -= len(page)
-			left.misses -= read - len(matches)
+			result.left.rows -= len(page)
+			result.left.misses -= entriesRead - len(matches)
 
+			// Collect the matches in the order of the page, and note how far the search has come.
 			for _, c := range page {
-				if len(found) == s.Limit {
+				if len(result.matches) == s.Limit {
 					return nil
 				}
 
 				if m, ok := matches[c.Key]; ok {
 					m.position = c.Position
-					found = append(found, m)
-					delete(matches, c.Key) // an event may have several steps
+					result.matches = append(result.matches, m)
+					delete(matches, c.Key) // an event with several steps occurs several times in the page
 				}
 
-				next = c.Position
-				left.bytes -= c.BytesRead
+				result.reached = c.Position
+				result.left.bytes -= c.BytesRead
 			}
 
 			if len(page) < scanPage { // the place has been scanned to its end
-				next = store.Position{}
+				result.reached = store.Position{}
 
 				break
 			}
@@ -169,44 +184,28 @@ func (o *Operator) searchShard(
 		return nil
 	})
 
-	return found, next, left, err
+	return result, err
 }
 
 // readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted
 // number.
 func (o *Operator) readMatches(
 	ctx context.Context, tx *store.Tx, s Search, place Place, page []Candidate, wanted int,
-) (map[identity.Key]Match, int, error) {
-	var (
-		keys      []identity.Key
-		read      int
-		largest   = 1
-		isMessage = place == InUnfinished || place == InDeadLetters
-		errorText = strings.ToLower(s.Error)
-		filter    = Filter{State: s.State, Consumer: s.Consumer}
-		matches   = make(map[identity.Key]Match)
-	)
-
-	hasError := func(lastError string) bool {
-		return errorText == "" || strings.Contains(strings.ToLower(lastError), errorText)
-	}
-
-	// The scan of messages has read their last errors. In the other places, only the entries have the last errors, so
-	// these are checked below.
-	for _, c := range page {
-		if c.HasText && (!isMessage || hasError(c.LastError)) {
-			keys = append(keys, c.Key)
-			largest = max(largest, c.BytesRead)
-		}
-	}
+) (matches map[identity.Key]Match, entriesRead int, err error) {
+	matches = make(map[identity.Key]Match)
+	filter := Filter{State: s.State, Consumer: s.Consumer}
+	needsMessages := place.hasMessages() && len(s.Payload) > 0
 
 	// Size the chunks so that about maxScannedBytes of messages are loaded at once.
-	for chunk := range slices.Chunk(slices.Compact(keys), max(maxScannedBytes/largest, 1)) {
+	keys, largestRow := s.possibleMatches(place, page)
+	chunkSize := max(maxScannedBytes/largestRow, 1)
+
+	for chunk := range slices.Chunk(keys, chunkSize) {
 		if len(matches) >= wanted {
 			break
 		}
 
-		entries, err := o.entriesOf(ctx, tx, chunk, isMessage && len(s.Payload) > 0)
+		entries, err := o.entriesOf(ctx, tx, chunk, needsMessages)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -216,8 +215,10 @@ func (o *Operator) readMatches(
 				break
 			}
 
-			read++
-			if !filter.matches(e) || (!isMessage && !hasError(e.LastError)) {
+			entriesRead++
+
+			// possibleMatches has already checked the last errors of messages.
+			if !filter.matches(e) || (!place.hasMessages() && !s.matchesError(e.LastError)) {
 				continue
 			}
 
@@ -233,5 +234,25 @@ func (o *Operator) readMatches(
 		}
 	}
 
-	return matches, read, nil
+	return matches, entriesRead, nil
+}
+
+// possibleMatches returns the keys of the candidates that the scan has not ruled out, and the size in bytes of the
+// largest of them, which is at least 1. Only a scan of messages reads last errors, so only there can they be checked.
+func (s Search) possibleMatches(place Place, page []Candidate) (keys []identity.Key, largestRow int) {
+	largestRow = 1
+
+	for _, c := range page {
+		if c.HasText && (!place.hasMessages() || s.matchesError(c.LastError)) {
+			keys = append(keys, c.Key)
+			largestRow = max(largestRow, c.BytesRead)
+		}
+	}
+
+	return slices.Compact(keys), largestRow
+}
+
+// matchesError reports whether lastError contains s.Error, ignoring case.
+func (s Search) matchesError(lastError string) bool {
+	return s.Error == "" || strings.Contains(strings.ToLower(lastError), strings.ToLower(s.Error))
 }

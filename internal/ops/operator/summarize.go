@@ -14,7 +14,7 @@ import (
 // but not its payload, metadata or history.
 func (o *Operator) Summarize(ctx context.Context, keys []identity.Key) ([]Entry, error) {
 	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) {
-		entries, err := o.entriesOf(ctx, tx, keys, false)
+		entries, err := o.entriesOf(ctx, tx, keys, withoutMessages)
 		if err != nil {
 			return nil, err
 		}

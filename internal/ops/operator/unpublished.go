@@ -136,9 +136,7 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 func (o *Operator) discardUnpublished(
 	ctx context.Context, c *queue.Change, keys []identity.Key, d Decision,
 ) (int, error) {
-	const readMessages = false
-
-	entries, locked, err := o.lockEntries(ctx, c, keys, readMessages)
+	entries, locked, err := o.lockEntries(ctx, c, keys, withoutMessages)
 	if err != nil {
 		return 0, err
 	}

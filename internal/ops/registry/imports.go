@@ -26,8 +26,8 @@ type subject struct{ consumer, aspect, value string }
 
 // importedIDs summarises the ids of one consumer.
 type importedIDs struct {
-	first       string
-	hasExpected bool // some id is not free text, so the ids may come from the right column
+	first           string
+	hasStructuredID bool // some id is not free text, so the ids may come from the right column
 }
 
 // Finding is a reason why imported events may be handled again.
@@ -74,7 +74,7 @@ func (c *ImportCheck) Add(ev identity.Event) identity.Event {
 		rec.Settings = c.own
 	}
 
-	if rec.has("WithKnownProducers") {
+	if rec.hasOption("WithKnownProducers") {
 		ev.ID = producer.NormalizeID(ev.ID)
 	}
 
@@ -82,8 +82,9 @@ func (c *ImportCheck) Add(ev identity.Event) identity.Event {
 		c.checkSource(name, rec, identity.Printable(ev.Source))
 	}
 
-	if rec.has("WithEventTime") && ev.Time.IsZero() {
-		c.report(subject{name, "time", ""}, Mismatch, "consumer %q uses WithEventTime, "+
+	if rec.hasOption("WithEventTime") && ev.Time.IsZero() {
+		about := subject{consumer: name, aspect: "time"}
+		c.report(about, Mismatch, "consumer %q uses WithEventTime, "+
 			"so its keys contain each event's time, but id %q has none: "+
 			"call Inbox.Import with Event.Time on an inbox with that option", name, identity.Printable(ev.ID))
 	}
@@ -99,8 +100,9 @@ func (c *ImportCheck) Findings() []Finding {
 		ids := c.imported[name]
 		sample := c.stored[name].Sample
 
-		if !ids.hasExpected && sample != nil && sample.Notation.is128Bits() {
-			c.report(subject{name, "column", ""}, Doubt, "a recent id of consumer %q was %s, "+
+		if !ids.hasStructuredID && sample != nil && sample.Notation.is128Bits() {
+			about := subject{consumer: name, aspect: "column"}
+			c.report(about, Doubt, "a recent id of consumer %q was %s, "+
 				"unlike %q and all other ids: check that they are from the right column",
 				name, descriptions[sample.Notation], ids.first)
 		}
@@ -110,7 +112,7 @@ func (c *ImportCheck) Findings() []Finding {
 }
 
 func (c *ImportCheck) noteUnknown(name string) {
-	about := subject{name, "name", ""}
+	about := subject{consumer: name, aspect: "name"}
 	if c.found[about] {
 		return
 	}
@@ -136,21 +138,28 @@ func (c *ImportCheck) noteUnknown(name string) {
 }
 
 func (c *ImportCheck) checkSource(name string, rec record, source string) {
-	about := subject{name, "source", source}
+	about := subject{consumer: name, aspect: "source", value: source}
+	sample := rec.Sample // nil if an earlier version has written the record
 
-	switch sample := rec.Sample; {
-	case rec.TopicIsSource && source == rec.Topic, sample != nil && source == sample.Source: // the source is right
+	isRight := (rec.TopicIsSource && source == rec.Topic) || (sample != nil && source == sample.Source)
+	if isRight {
+		return
+	}
+
+	isTopic := rec.Topic != "" && source == rec.Topic
+
+	switch {
 	case rec.TopicIsSource:
 		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q",
 			name, rec.Topic, source)
-	case sample != nil && rec.Topic != "" && source == rec.Topic:
+	case isTopic && sample != nil:
 		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
 			"a recent event had the source %q",
 			name, rec.sourceOrigin(), source, sample.Source)
 	case sample != nil:
 		c.report(about, Doubt, "a recent event of consumer %q had the source %q: check that others have the source %q",
 			name, sample.Source, source)
-	case rec.Topic != "" && source == rec.Topic:
+	case isTopic:
 		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
 			"use the source of a recorded event",
 			name, rec.sourceOrigin(), source)
@@ -161,7 +170,7 @@ func (c *ImportCheck) checkSource(name string, rec record, source string) {
 }
 
 func (r record) sourceOrigin() string {
-	if r.has("WithSource") {
+	if r.hasOption("WithSource") {
 		return "WithSource"
 	}
 
@@ -175,19 +184,9 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	}
 
 	given := notationOf(id)
+	c.summarizeID(name, id, given)
 
-	ids := c.imported[name]
-	if ids == nil && len(c.imported) < maxConsumers {
-		ids = &importedIDs{first: identity.Printable(id)}
-		c.imported[name] = ids
-	}
-
-	// Any notation other than free text counts here, because the switch below reports a wrong notation.
-	if ids != nil && given != freeText {
-		ids.hasExpected = true
-	}
-
-	about := subject{name, "notation", string(given)}
+	about := subject{consumer: name, aspect: "notation", value: string(given)}
 	isUnusual := given.is128Bits() && given != lowerUUID && given != upperULID
 	runsEarlierVersion := known && rec.Sample == nil
 
@@ -207,6 +206,20 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	}
 }
 
+// summarizeID adds an id to its consumer's summary, from which Findings tells whether the wrong column was exported.
+func (c *ImportCheck) summarizeID(name, id string, given notation) {
+	ids := c.imported[name]
+	if ids == nil && len(c.imported) < maxConsumers {
+		ids = &importedIDs{first: identity.Printable(id)}
+		c.imported[name] = ids
+	}
+
+	// Any notation other than free text counts here, because checkNotation reports a wrong notation.
+	if ids != nil && given != freeText {
+		ids.hasStructuredID = true
+	}
+}
+
 func (c *ImportCheck) report(about subject, certainty Certainty, format string, args ...any) {
 	if c.found[about] {
 		return
@@ -220,6 +233,6 @@ func (c *ImportCheck) report(about subject, certainty Certainty, format string, 
 	}
 }
 
-func (s Settings) has(option string) bool {
+func (s Settings) hasOption(option string) bool {
 	return slices.Contains(strings.Split(s.Options, ", "), option)
 }

@@ -144,6 +144,15 @@ func (c Catalog) isLegacy() bool { return c.HasColumn("payloads", "lane") }
 
 // validate fails unless the existing tables have the current or the legacy format, and the recorded version agrees.
 func (c Catalog) validate(t store.Tables) error {
+	if err := c.validateFormat(t); err != nil {
+		return err
+	}
+
+	return c.validateColumns(t)
+}
+
+// validateFormat fails if the recorded version belongs to the other format, or if the tables mix both formats.
+func (c Catalog) validateFormat(t store.Tables) error {
 	payloads := t.Side("payloads")
 
 	switch legacy := c.isLegacy(); {
@@ -167,6 +176,11 @@ func (c Catalog) validate(t store.Tables) error {
 		}
 	}
 
+	return nil
+}
+
+// validateColumns fails if an existing table lacks columns, other than those that the legacy conversion will add.
+func (c Catalog) validateColumns(t store.Tables) error {
 	for _, shape := range slices.Concat(shapes, c.additions) {
 		missing := slices.DeleteFunc(shape.Columns(), func(column string) bool {
 			addedByConversion := c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column)

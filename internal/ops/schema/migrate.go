@@ -70,7 +70,7 @@ func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err er
 			return err
 		}
 
-		first = p.found.Version == 0
+		first = p.found.Version == noVersion
 
 		for _, statement := range p.statements {
 			if err := s.ApplyStatement(ctx, tx, statement); err != nil {
@@ -97,6 +97,9 @@ type migrationPlan struct {
 	statements []string
 	converter  Converter // nil unless the tables have the legacy format
 }
+
+// noVersion precedes the first migration.
+const noVersion = 0
 
 // planMigration inspects the tables, and changes nothing. If a table was dropped, the plan repeats all migrations.
 func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout) (p migrationPlan, err error) {
@@ -126,7 +129,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 	case ok && p.found.isLegacy():
 		before, after := converter.Conversion(s.db.Tables, p.found)
 		p.converter = converter
-		p.statements = slices.Concat(before, statementsAfter(0, all), after)
+		p.statements = slices.Concat(before, statementsAfter(noVersion, all), after)
 
 		for i, statement := range p.statements {
 			p.statements[i] = s.db.Tables.Fill(statement)
@@ -134,7 +137,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 	case p.found.IsComplete():
 		p.statements = statementsAfter(p.found.Version, all)
 	default:
-		p.statements = statementsAfter(0, all)
+		p.statements = statementsAfter(noVersion, all)
 	}
 
 	p.statements = append(p.statements, securing...)
@@ -162,7 +165,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 		return found, err
 	}
 
-	mayBeForeign := found.Version == 0 && found.HasTable("ledger")
+	mayBeForeign := found.Version == noVersion && found.HasTable("ledger")
 	if !mayBeForeign {
 		return found, nil
 	}

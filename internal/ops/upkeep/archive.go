@@ -31,18 +31,7 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			const withMessages = true
-
-			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, withMessages)
-			if err == nil {
-				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
-			}
-
-			// If a dead letter's message could not be decoded, a newer version has stored it. The dead letter stays
-			// until that version archives it.
-			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool {
-				return !e.DeadAt.IsZero() && e.Message == nil
-			})
+			entries, err = u.readForArchive(ctx, tx, keys)
 		}
 
 		return err
@@ -62,6 +51,21 @@ func (u *Upkeep) archiveAndDelete(
 	})
 
 	return n, err
+}
+
+// readForArchive returns the entries of keys, with their messages and resolutions. It leaves out a dead letter whose
+// message cannot be decoded: a newer version has stored that message, so it stays until that version archives it.
+func (u *Upkeep) readForArchive(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.Entry, error) {
+	const withMessages = true
+
+	entries, err := operator.For(u.DB).Entries(ctx, tx, keys, withMessages)
+	if err == nil {
+		err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
+	}
+
+	isUnreadableDeadLetter := func(e operator.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil }
+
+	return slices.DeleteFunc(entries, isUnreadableDeadLetter), err
 }
 
 // archiveTimeout limits one call of the archive function: without it, a bucket that hangs would stop purging.

@@ -12,6 +12,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// maxDead is the most dead letters in one batch. It is small because, with an archive, dead letters are read with their
+// payloads, which may have 256 MB each.
+const maxDead = 20
+
 // discardDead discards dead letters that are older than their retention, after which their events count as processed.
 // It leaves dead letters that block their ordering key, so it makes no other message due.
 func (u *Upkeep) discardDead(ctx context.Context) error {
@@ -42,12 +46,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 				return nil, err
 			}
 
-			const withMessages = false
-
-			entries, err := operator.For(u.DB).Entries(ctx, tx, operator.KeysOf(dead), withMessages)
-			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })
-
-			return operator.KeysOfEntries(entries), err
+			return u.withoutBlocking(ctx, tx, operator.KeysOf(dead))
 		}
 
 		discard := func(tx *store.Tx, keys []identity.Key) (int64, error) {
@@ -66,4 +65,14 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 		store.Sleep(ctx, restAfter(time.Since(start), minPurgingShare))
 	}
+}
+
+// withoutBlocking returns the keys of the dead letters that do not block their ordering key.
+func (u *Upkeep) withoutBlocking(ctx context.Context, tx *store.Tx, dead []identity.Key) ([]identity.Key, error) {
+	const withoutMessages = false
+
+	entries, err := operator.For(u.DB).Entries(ctx, tx, dead, withoutMessages)
+	entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })
+
+	return operator.KeysOfEntries(entries), err
 }

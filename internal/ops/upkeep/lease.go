@@ -93,5 +93,7 @@ func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), u.DB.Timing.Resign)
 	defer cancel()
 
-	_ = u.takeLease(ctx, owner, 0) // a lease of length 0 ends at once
+	const endsAtOnce = 0 // the length of the lease
+
+	_ = u.takeLease(ctx, owner, endsAtOnce)
 }

@@ -41,7 +41,7 @@ const makingTime = 2 * time.Hour
 // makingTime. Events of a period without a partition go to the default partition, and are purged from there, so no row
 // ever moves.
 func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
-	at, made, err := u.partitions(ctx)
+	at, existing, err := u.partitions(ctx)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 		// Partitions from an earlier setting have another length.
 		collides := func(p store.Partition) bool { return p.Range != r && p.Bounded && r.Overlaps(p.Range) }
 
-		return beginsSoon || slices.ContainsFunc(made, collides)
+		return beginsSoon || slices.ContainsFunc(existing, collides)
 	})
 
 	ctx, cancel := context.WithTimeout(ctx, makingTime-time.Minute)
@@ -122,11 +122,15 @@ func isOlder(p store.Partition, than time.Time) bool { return p.Bounded && !p.To
 // IsFlat reports whether the ledger exists, and is not partitioned.
 func (u *Upkeep) IsFlat(ctx context.Context) (bool, error) {
 	_, _, err := u.partitions(ctx)
-	if errors.Is(err, errFlat) || errors.Is(err, store.ErrNotMigrated) {
-		return errors.Is(err, errFlat), nil
-	}
 
-	return false, err
+	switch {
+	case errors.Is(err, errFlat):
+		return true, nil
+	case errors.Is(err, store.ErrNotMigrated):
+		return false, nil
+	default:
+		return false, err
+	}
 }
 
 // partitions returns the database's time and the existing partitions.
@@ -149,12 +153,12 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 
 // tablesToPurge returns the ledger, or its partitions.
 //
-// If dropping is set, dropOldPartitions empties old partitions as a whole. tablesToPurge then returns only the
+// If dropsPartitions is set, dropOldPartitions empties old partitions as a whole. tablesToPurge then returns only the
 // partitions without a period, such as the default partition, and those that dropOldPartitions does not empty. With an
 // archive, these are all partitions that are older than the retention. Otherwise they are the partitions that still
 // exist after twice the retention, because an unprocessed event has kept them.
 func (u *Upkeep) tablesToPurge(
-	ctx context.Context, tx *store.Tx, now time.Time, dropping bool,
+	ctx context.Context, tx *store.Tx, now time.Time, dropsPartitions bool,
 ) (tables []store.Table, err error) {
 	due := now.Add(-2 * u.Retention)
 	if u.Archive != nil {
@@ -171,7 +175,7 @@ func (u *Upkeep) tablesToPurge(
 	}
 
 	for _, p := range partitions {
-		if !dropping || !p.Bounded || isOlder(p, due) {
+		if !dropsPartitions || !p.Bounded || isOlder(p, due) {
 			tables = append(tables, u.DB.Tables.Partition(p.Name))
 		}
 	}

@@ -41,13 +41,9 @@ func purgeInterval(retention time.Duration) time.Duration { return max(retention
 // manualPurgeInterval sets the pace of an operator's purge, see defaultShare.
 const manualPurgeInterval = 20 * time.Minute
 
-// The largest batches of rows and of dead letters. Batches are short, because a redelivered event may have to wait for
-// a batch, but large enough that the commit is a small part of the cost. With an archive, dead letters are read with
-// their payloads, which may have 256 MB each.
-const (
-	maxPurged = 2000
-	maxDead   = 20
-)
+// maxPurged is the most rows in one batch. Batches are short, because a redelivered event may have to wait for a batch,
+// but large enough that the commit is a small part of the cost.
+const maxPurged = 2000
 
 var purgeLimits = store.Limits{Lock: lockWait}
 
@@ -64,7 +60,9 @@ const clockSkew = time.Hour
 
 // purgeTables deletes old rows in batches, each of which continues after the previous batch. If dropping is set, it
 // skips partitions that will be dropped as a whole. The pass should finish within interval, see defaultShare.
-func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
+func (u *Upkeep) purgeTables(
+	ctx context.Context, age, interval time.Duration, dropsPartitions bool,
+) (rows int64, err error) {
 	shards, err := u.DB.Shards(ctx)
 	if err != nil {
 		return 0, err
@@ -79,7 +77,7 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 		p := &purging{upkeep: u, shard: shard, began: time.Now(), interval: interval, rows: &deleted}
 		p.until = identity.FirstKeyAt(p.began.Add(clockSkew - age))
 
-		group.Go(func() error { return catchPanic(func() error { return p.run(ctx, age, dropping) }) })
+		group.Go(func() error { return catchPanic(func() error { return p.run(ctx, age, dropsPartitions) }) })
 	}
 
 	err = group.Wait()
@@ -104,60 +102,63 @@ type purging struct {
 	rows     *atomic.Int64 // the number of rows deleted on all shards
 }
 
-func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (err error) {
-	u := p.upkeep
-	shard := p.shard
+// run purges the shard: first the ledger or its partitions, and then the steps that belong to no record.
+func (p *purging) run(ctx context.Context, age time.Duration, dropsPartitions bool) error {
+	tables, err := p.prepare(ctx, age, dropsPartitions)
+	if err != nil {
+		return err
+	}
 
-	var tables []store.Table
+	for _, table := range tables {
+		failure := p.purgeTable(ctx, table)
 
-	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
-		if err := schema.For(shard).CheckPolicies(ctx, tx, purgeNeeds); err != nil {
+		// A missing partition is no failure, because it may have been dropped meanwhile.
+		isMissingPartition := table != p.upkeep.DB.Tables.Ledger && errors.Is(failure, store.ErrNotMigrated)
+		if !isMissingPartition {
+			err = errors.Join(err, failure)
+		}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	return p.purgeSteps(ctx)
+}
+
+// prepare checks that row-level security hides no rows from the purge, sets p.cutoff, and returns the tables to purge.
+func (p *purging) prepare(
+	ctx context.Context, age time.Duration, dropsPartitions bool,
+) (tables []store.Table, err error) {
+	err = p.shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
+		if err := schema.For(p.shard).CheckPolicies(ctx, tx, purgeNeeds); err != nil {
 			return err
 		}
 
-		now, err := u.DB.Upkeep.Clock(ctx, tx)
+		now, err := p.upkeep.DB.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
 		}
 
 		p.cutoff = cutoff(now, age)
-		tables, err = u.tablesToPurge(ctx, tx, now.Time(), dropping)
+		tables, err = p.upkeep.tablesToPurge(ctx, tx, now.Time(), dropsPartitions)
 
 		return err
 	})
-	if err != nil {
-		return err
-	}
 
-	// Each table is scanned three times:
-	//   - the keys that contain a time, from the oldest key to about p.until;
-	//   - the keys that are dated in the future, whose events can also have been processed long ago;
-	//   - the keys without a time.
-	// The recent keys between the first two scans are skipped, because their events are unlikely to have expired.
-	future := identity.FirstKeyAt(p.began.Add(clockSkew))
+	return tables, err
+}
 
-	for _, table := range tables {
-		pastErr := p.purgeTimed(ctx, table, identity.Key{})
-		futureErr := p.purgeTimed(ctx, table, future)
-		untimedErr := p.purgeUntimed(ctx, table)
-		failed := errors.Join(pastErr, futureErr, untimedErr)
+// purgeTable runs the three scans that [purging] describes. If a scan fails, the others still run.
+func (p *purging) purgeTable(ctx context.Context, table store.Table) error {
+	lowestKey := identity.Key{}
+	firstFutureKey := identity.FirstKeyAt(p.began.Add(clockSkew))
 
-		// A missing partition is no failure, because it may have been dropped meanwhile.
-		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) {
-			err = errors.Join(err, failed)
-		}
-	}
+	pastErr := p.purgeTimed(ctx, table, lowestKey)
+	futureErr := p.purgeTimed(ctx, table, firstFutureKey)
+	untimedErr := p.purgeUntimed(ctx, table)
 
-	// Delete the old steps (results of inbox.Once) whose events are not on record, until a batch is not full.
-	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
-		err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
-			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
-
-			return err
-		})
-	}
-
-	return err
+	return errors.Join(pastErr, futureErr, untimedErr)
 }
 
 // purgeTimed deletes events whose keys contain a time, the oldest first, from a key on. Unprocessed and recently
@@ -216,13 +217,29 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 
 		const unknownShare = 0 // see Upkeep.Purging
 
-		p.callPurging(unknownShare)
+		p.callProgressHook(unknownShare)
 
 		if len(found) < maxPurged {
 			return nil
 		}
 
 		from = found[len(found)-1]
+	}
+}
+
+// purgeSteps deletes the old steps (results of inbox.Once) of events that have no record, because they never succeeded.
+func (p *purging) purgeSteps(ctx context.Context) error {
+	for {
+		var deleted int64
+
+		err := p.shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
+			deleted, err = p.upkeep.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
+
+			return err
+		})
+		if err != nil || deleted != maxPurged {
+			return err
+		}
 	}
 }
 
@@ -252,10 +269,10 @@ func (p *purging) reportProgress(last identity.Key) {
 		share = min(float64(last.Time().Sub(p.oldest))/float64(all), 1)
 	}
 
-	p.callPurging(max(share, 0))
+	p.callProgressHook(max(share, 0))
 }
 
-func (p *purging) callPurging(read float64) {
+func (p *purging) callProgressHook(read float64) {
 	p.upkeep.reporting.Lock()
 	defer p.upkeep.reporting.Unlock()
 
