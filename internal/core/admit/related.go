@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -21,7 +23,8 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 	}
 
 	// If the ordering key is held, the subscriber stores the whole message, so no part of it may run now.
-	if whole := cmp.Or(c.Whole, c.Attempt); whole.State().Held {
+	whole := cmp.Or(c.Whole, c.Attempt)
+	if whole.State().Held {
 		return nil, nil
 	}
 
@@ -43,54 +46,96 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 //   - A middleware has split it from a message that this inbox has dispatched: a new attempt that keeps the order of
 //     the whole message.
 //   - Otherwise, as for another event from inside a handler: a new attempt with an empty claim.
-func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ *attempt.Attempt, err error) {
-	var origin *attempt.Attempt // the dispatched attempt from which the message comes, or nil
-	if p := position.Origin(func(p *attempt.Position) bool { return p.Attempt.IsDispatched() }); p != nil {
-		origin = p.Attempt
+func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (*attempt.Attempt, error) {
+	dispatched := findDispatched(position)
+	byThisInbox := dispatched != nil && dispatched.DB.Same(a.DB)
+
+	event, err := a.findEvent(c.Message, dispatched, byThisInbox)
+	if err != nil {
+		return nil, err
 	}
 
-	setup := attempt.Setup{DB: a.DB}
-	isOwn := origin != nil && origin.DB.Same(a.DB)
-
-	if isOwn && origin.Source.HasMessage(c.Message) {
-		setup.Event = origin.Event
-		origin.Source.CheckIdentity(c.Message)
-	} else {
-		setup.Event, err = a.Identify(c.Message)
-		if err != nil {
-			return nil, err
-		}
+	if err := a.checkNotInOwnHandler(position, event); err != nil {
+		return nil, err
 	}
 
-	if running := RunningCall(position, a.DB); running != nil && running.Attempt.Event.Key == setup.Event.Key {
-		// A second claim would wait for ever.
-		return nil, fmt.Errorf("inbox: %w: a copy of event %s is being handled inside its own handler",
-			store.ErrInFlight, setup.Event)
+	setup := attempt.Setup{DB: a.DB, Event: event}
+
+	// The call runs inside the dispatched attempt, unless the message has since passed through an in-memory Pub/Sub.
+	// The handler's timeout then covers this call too, also if the call gets a new attempt below.
+	_, runsInDispatched := position.Dispatched()
+	if runsInDispatched {
+		dispatched.Source.NoteTransactional()
+		setup.Watchdog = dispatched.Watchdog
 	}
 
-	// around is the dispatched attempt inside which this call runs. It equals origin, or is nil if the message has
-	// since passed through an in-memory Pub/Sub.
-	around, isInside := position.Dispatched()
-	// A part split from the dispatched message is also inside its attempt, and so is that message in another inbox.
-	if isInside {
-		around.Source.NoteTransactional()
-		setup.Watchdog = around.Watchdog
-	}
+	isDispatchedEvent := dispatched != nil && dispatched.Event.Key == event.Key
 
-	var claim attempt.Claim
-
-	sameEvent := origin != nil && origin.Event.Key == setup.Event.Key
 	switch {
-	case sameEvent && isOwn: // also if an outer middleware has replaced the message
-		return origin, nil
-	case sameEvent: // another inbox has dispatched this event
-		if foreign := origin.State().Claim; foreign.IsLeased() {
-			claim.ForeignLease = &foreign.Token
-		}
-	case isInside && isOwn && !c.Nested: // a part keeps the order of the whole message
-		setup.Whole = around
-		claim.UnlessHeld = around.State().Claim.UnlessHeld
+	case isDispatchedEvent && byThisInbox: // also if an outer middleware has replaced the message
+		return dispatched, nil
+	case isDispatchedEvent:
+		return newAttemptForForeignEvent(setup, dispatched), nil
+	case runsInDispatched && byThisInbox && !c.Nested:
+		return newAttemptForPart(setup, dispatched), nil
+	default:
+		return attempt.New(setup, attempt.State{}), nil
+	}
+}
+
+// findDispatched returns the nearest attempt that a subscriber of any inbox has dispatched and from which a context
+// comes, or nil.
+func findDispatched(position *attempt.Position) *attempt.Attempt {
+	p := position.Origin(func(p *attempt.Position) bool { return p.Attempt.IsDispatched() })
+	if p == nil {
+		return nil
 	}
 
-	return attempt.New(setup, attempt.State{Claim: claim}), nil
+	return p.Attempt
+}
+
+// findEvent returns the event of msg. A message that this inbox has dispatched keeps the event that its subscriber has
+// identified. Any other message is identified now.
+func (a *Admission) findEvent(
+	msg *message.Message, dispatched *attempt.Attempt, byThisInbox bool,
+) (store.Event, error) {
+	if byThisInbox && dispatched.Source.HasMessage(msg) {
+		dispatched.Source.CheckIdentity(msg)
+
+		return dispatched.Event, nil
+	}
+
+	return a.Identify(msg)
+}
+
+// checkNotInOwnHandler returns an error if the context comes from the running handler of the same event. A second claim
+// would wait for ever for that handler's transaction.
+func (a *Admission) checkNotInOwnHandler(position *attempt.Position, event store.Event) error {
+	running := RunningCall(position, a.DB)
+	if running != nil && running.Attempt.Event.Key == event.Key {
+		return fmt.Errorf("inbox: %w: a copy of event %s is being handled inside its own handler",
+			store.ErrInFlight, event)
+	}
+
+	return nil
+}
+
+// newAttemptForForeignEvent returns the attempt for an event that another inbox has dispatched. If that inbox has a
+// lease on the message, the attempt knows the lease, because both inboxes may use the same tables.
+func newAttemptForForeignEvent(setup attempt.Setup, dispatched *attempt.Attempt) *attempt.Attempt {
+	var claim attempt.Claim
+	if foreign := dispatched.State().Claim; foreign.IsLeased() {
+		claim.ForeignLease = &foreign.Token
+	}
+
+	return attempt.New(setup, attempt.State{Claim: claim})
+}
+
+// newAttemptForPart returns the attempt for a part that a middleware has split from a dispatched message. Like the
+// whole message, the part must not overtake the stored messages of the ordering key.
+func newAttemptForPart(setup attempt.Setup, whole *attempt.Attempt) *attempt.Attempt {
+	setup.Whole = whole
+	claim := attempt.Claim{UnlessHeld: whole.State().Claim.UnlessHeld}
+
+	return attempt.New(setup, attempt.State{Claim: claim})
 }

@@ -26,7 +26,11 @@ func (r *batch) findHolds(ctx context.Context) (err error) {
 	}
 
 	if len(keys) > 0 {
-		r.holds, err = claims.FindHolds(ctx, r.batches.p.DB, keys, nil, false)
+		const alone = false
+
+		var noShardKey store.ShardKey
+
+		r.holds, err = claims.FindHolds(ctx, r.batches.p.DB, keys, noShardKey, alone)
 	}
 
 	return err

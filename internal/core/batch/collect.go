@@ -75,7 +75,9 @@ func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
 		defer m.Revoke()
 	}
 
-	r.Session.BeginCall(c.members[0], false)
+	const mayOmitSavepoints = false
+
+	r.Session.BeginCall(c.members[0], mayOmitSavepoints)
 
 	run := func() error {
 		fnCtx := process.Values{Context: ctx, Of: c.messages[0].Context()}

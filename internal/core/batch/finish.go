@@ -33,10 +33,23 @@ func (r *batch) finish(err error) {
 		b.contention.noteConflict(time.Now())
 	}
 
-	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the
-	// failure may share a transaction again. The loop goes backwards, and unreached stays true until it meets the last
-	// member that has run.
-	unreached := err != nil && o.calls > 0
+	failedAfterCalls := err != nil && o.calls > 0
+	o.finished = r.dismissMembers(failedAfterCalls)
+
+	b.releaseLocked(r.slot, o)
+}
+
+// dismissMembers gives each member with a final outcome its result, and returns the number of these members. It puts
+// the other members back into the queue. The caller holds Batches.mu.
+//
+// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events that a failed
+// batch has not reached may share a transaction again. If the handler of C fails in a batch of A, B, C, D and E, then
+// A, B and C run alone, and D and E may join another batch. If no handler has run, all unfinished events run alone.
+func (r *batch) dismissMembers(failedAfterCalls bool) (finished int) {
+	b := r.batches
+
+	// The loop goes backwards, and unreached stays true until it meets the last member that has run.
+	unreached := failedAfterCalls
 
 	for i, m := range slices.Backward(r.Members) {
 		ran := m.HasRun()
@@ -48,9 +61,10 @@ func (r *batch) finish(err error) {
 			// The sizer ignores repeated calls. With inbox.Batch it must count them: the function returns one error for
 			// all events, so only the repetitions show how many of them fail.
 			w.repeated = ran && !b.collects.Load()
-			r.requeue(i, !unreached)
+			alone := !unreached
+			r.requeue(i, alone)
 		default:
-			o.finished++
+			finished++
 			r.waiting[i] = nil
 
 			b.forgetRunning(w.call)
@@ -58,7 +72,7 @@ func (r *batch) finish(err error) {
 		}
 	}
 
-	b.releaseLocked(r.slot, o)
+	return finished
 }
 
 func (b *Batches) endingOf(err error) ending {

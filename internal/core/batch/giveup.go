@@ -6,9 +6,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
+// stage is how far a batch has got.
+type stage uint8
+
+const (
+	claiming   stage = iota // the batch is beginning its transaction, or claiming its events
+	working                 // the events are claimed, and the handlers or the steps after them are running
+	committing              // the batch can no longer be given up
+)
+
 // advance records the batch's next step and restarts the slot's timer, or returns an error if the batch is given up.
 // running is the member whose handler runs next, or nil if the step belongs to no single member.
-func (r *batch) advance(running *process.Member, committing bool) error {
+func (r *batch) advance(next stage, running *process.Member) error {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
@@ -17,29 +26,34 @@ func (r *batch) advance(running *process.Member, committing bool) error {
 	}
 
 	r.running = running
-	r.started = true
-	r.committing = committing
+	r.stage = next
 	r.slot.timer.Reset(r.batches.p.DB.Timing.Slot)
 
 	return nil
 }
 
-// advanceToCommit is like advance, for the commit. From then on, the batch cannot be given up.
-func (r *batch) advanceToCommit() error { return r.advance(nil, true) }
+// advanceToHandler is called before the handler of m.
+func (r *batch) advanceToHandler(m *process.Member) error { return r.advance(working, m) }
+
+// advanceToSharedWork is called after the last handler, before the functions of inbox.Batch.
+func (r *batch) advanceToSharedWork() error { return r.advance(working, nil) }
+
+// advanceToCommit is called before the commit.
+func (r *batch) advanceToCommit() error { return r.advance(committing, nil) }
 
 // giveUp ends a batch in which user code takes too long. If a handler is running, the transaction is rolled back
 // without waiting for it, and all other members run alone. During a function of inbox.Batch, the members stay until the
 // function returns, unless they have watchdogs. The watchdogs are paused during the shared call and cannot end it, so
 // each member then runs alone, under its own watchdog.
 func (r *batch) giveUp() {
-	running, started, committing := r.cancelUnlessCommitting()
-	if committing { // the commit may hang on a host that has vanished, so other events get the slot
+	running, reached := r.cancelUnlessCommitting()
+	if reached == committing { // the commit may hang on a host that has vanished, so other events get the slot
 		r.batches.release(r.slot)
 
 		return
 	}
 
-	disband := running != nil || (started && r.Members[0].Call.Watchdog != nil)
+	disband := running != nil || (reached == working && r.Members[0].Call.Watchdog != nil)
 	if disband {
 		r.Stop(errOverdue)
 		r.RescueOutputs()
@@ -48,23 +62,25 @@ func (r *batch) giveUp() {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
+	const alone = true
+
 	for i := range slices.Backward(r.waiting) {
 		if disband && r.Members[i] != running {
-			r.requeue(i, true)
+			r.requeue(i, alone)
 		}
 	}
 
 	r.batches.releaseLocked(r.slot, observation{})
 }
 
-func (r *batch) cancelUnlessCommitting() (running *process.Member, started, committing bool) {
+func (r *batch) cancelUnlessCommitting() (running *process.Member, reached stage) {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
-	if !r.committing {
+	if r.stage != committing {
 		r.overdue = true
 		r.cancel(errOverdue)
 	}
 
-	return r.running, r.started, r.committing
+	return r.running, r.stage
 }

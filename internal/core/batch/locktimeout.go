@@ -42,8 +42,9 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 	// If the other transactions have more than one event on average, at least one of them is a batch.
 	otherEvents := len(b.running) - size
 	otherTransactions := b.slotsInUse - 1
+	besideOtherBatches := otherEvents > otherTransactions
 
-	return b.contention.forHandlers(expected, otherEvents > otherTransactions)
+	return b.contention.forHandlers(expected, besideOtherBatches)
 }
 
 var errMayHaveTimedOut = errors.New("a call outlasted the batch's lock timeout, and may have suppressed its error")
@@ -65,7 +66,9 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 // timing them in the commit would be too late.
 func (r *batch) checkBeforeCommit(ctx context.Context, m *process.Member) error {
 	if r.batches.limiter == nil || r.Store.LockTimeout == 0 {
-		return m.CheckClaim(ctx, true)
+		const thorough = true
+
+		return m.CheckClaim(ctx, thorough)
 	}
 
 	if err := m.Check(); err != nil {
@@ -106,7 +109,9 @@ func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool
 // forBatchFunc returns the timeout for a function of inbox.Batch, or 0 for none. Such a function can lock its rows
 // in order, and may outlast any timeout in every batch.
 func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
-	if timeout := c.forHandlers(expected, false); timeout < maxLockTimeout {
+	const besideOtherBatches = false
+
+	if timeout := c.forHandlers(expected, besideOtherBatches); timeout < maxLockTimeout {
 		return timeout
 	}
 

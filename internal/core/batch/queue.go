@@ -19,24 +19,20 @@ type waiter struct {
 	turn     chan turn // has room for the only turn that the waiter gets
 }
 
-// turn ends a waiter's wait. If both fields are nil, the waiter is refused because of its predecessor.
+// turn ends a waiter's wait.
 type turn struct {
 	member *process.Member // the event's part of the batch that has processed it
 	slot   *slot           // otherwise, the slot in which the waiter is to run alone
 }
 
+// refusal is the turn of an event that must not run, because the previous message of its ordering key has failed or has
+// taken too long.
+var refusal = turn{}
+
 // enqueueAndWait waits until the event was processed in a batch, or until it is its turn to be processed alone. The end
 // of the context ends the waiting, unless the batch has started.
 func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
-	w := &waiter{call: c, turn: make(chan turn, 1)}
-
-	b.mu.Lock()
-
-	_, isSuspect := b.suspects[c.Event.Key]
-	w.repeated = isSuspect
-	w.alone = isSuspect || c.AvoidsBatches()
-	b.waiting = append(b.waiting, w)
-	b.mu.Unlock()
+	w := b.enqueue(c)
 
 	// Publishing and the function of inbox.Batch come after the handler, so the ordering key's next message could get
 	// ahead of them. Without either, the subscriber may dispatch that message now.
@@ -45,13 +41,13 @@ func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 		c.Ticket.DispatchNext()
 	}
 
-	var before, ended <-chan struct{}
+	var predecessorDone, contextDone <-chan struct{}
 	if c.Ticket.MustWait() {
-		before = c.Ticket.PredecessorDone()
+		predecessorDone = c.Ticket.PredecessorDone()
 	}
 
 	if !c.InTx {
-		ended = c.Context.Done()
+		contextDone = c.Context.Done()
 	}
 
 	// After a batch, the next messages arrive all at once. Let them join before the first of them starts alone. If
@@ -63,24 +59,39 @@ func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 		select {
 		case t := <-w.turn:
 			return t, nil
-		case <-before:
-			before = nil
+		case <-predecessorDone:
+			predecessorDone = nil
 
 			b.fillSlots()
-		case <-ended:
-			ended = nil
+		case <-contextDone:
+			contextDone = nil
 			withdrawn := b.withdraw(w)
 
 			switch {
 			case !withdrawn: // the waiter has left the queue, so its turn is coming
 			case c.Ticket.MustWait(), c.Ticket.PredecessorFailed(): // its predecessors have used up its time
-				return turn{}, nil
+				return refusal, nil
 			default:
 				return turn{}, fmt.Errorf("inbox: waiting for a transaction for event %s: %w",
 					c.Event.Event, context.Cause(c.Context))
 			}
 		}
 	}
+}
+
+// enqueue adds a call to the end of the queue.
+func (b *Batches) enqueue(c *process.Call) *waiter {
+	w := &waiter{call: c, turn: make(chan turn, 1)}
+
+	b.mu.Lock()
+
+	_, isSuspect := b.suspects[c.Event.Key]
+	w.repeated = isSuspect
+	w.alone = isSuspect || c.AvoidsBatches()
+	b.waiting = append(b.waiting, w)
+	b.mu.Unlock()
+
+	return w
 }
 
 // withdraw removes a waiter, and reports whether it was still in the queue.
@@ -104,42 +115,47 @@ func (b *Batches) withdraw(w *waiter) bool {
 // are in the same batch.
 func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 	var (
-		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken waiters that a successor may join
-		last  bool                               // nothing more is taken
-		rest  []*waiter
-		i     int
+		joinable = make(map[*ordering.Outcome]bool) // the taken messages that the next message of their key may join
+		complete bool                               // nothing more is taken
+		skipped  []*waiter                          // the visited waiters that stay in the queue
+		visited  int
 	)
 
-	for ; i < len(b.waiting) && !last; i++ {
-		w := b.waiting[i]
+	for ; visited < len(b.waiting) && !complete; visited++ {
+		w := b.waiting[visited]
 		ticket := w.call.Ticket
 		w.alone = w.alone || w.call.IsThrottled()
 
 		switch {
 		case ticket.PredecessorFailed():
-			w.turn <- turn{}
-		case b.running[w.call.Event.Key] != nil,
-			ticket.MustWait() && !batch[ticket.Predecessor()],
-			w.alone && len(waiters) > 0:
-			rest = append(rest, w)
-		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call):
-			// The event belongs to another consumer, which has other transaction options.
-			rest = append(rest, w)
+			w.turn <- refusal
+		case b.running[w.call.Event.Key] != nil: // another delivery of the event is running
+			skipped = append(skipped, w)
+		case ticket.MustWait() && !joinable[ticket.Predecessor()]:
+			skipped = append(skipped, w)
+		case len(waiters) > 0 && !b.mayShareTransaction(w, waiters[0]):
+			skipped = append(skipped, w)
 		default:
 			b.running[w.call.Event.Key] = w
-			batch[ticket.Outcome()] = !w.call.HasPublished() // see errPublishes
+			joinable[ticket.Outcome()] = !w.call.HasPublished() // see errPublishes
 			waiters = append(waiters, w)
-			last = w.alone || len(waiters) == size
+			complete = w.alone || len(waiters) == size
 		}
 	}
 
 	// Move the skipped waiters up against the unvisited part of the queue, and cut off the freed front.
-	removed := i - len(rest)
-	copy(b.waiting[removed:], rest)
+	removed := visited - len(skipped)
+	copy(b.waiting[removed:], skipped)
 	clear(b.waiting[:removed])
 	b.waiting = b.waiting[removed:]
 
 	return waiters
+}
+
+// mayShareTransaction reports whether w may join the batch that begins with first. Their transaction options can differ
+// if the events belong to different consumers.
+func (b *Batches) mayShareTransaction(w, first *waiter) bool {
+	return !w.alone && b.p.ConfiguredOptions(w.call) == b.p.ConfiguredOptions(first.call)
 }
 
 // forgetRunning lets other deliveries of an event start. It returns the waiter, or nil if the call was not running. The

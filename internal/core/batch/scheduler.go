@@ -107,6 +107,9 @@ func (t *tally) add(o observation) {
 	}
 }
 
+// hasBatches reports whether more than 5% of the transactions were batches.
+func (t *tally) hasBatches() bool { return 20*t.batches > t.transactions }
+
 func (t *tally) rate() float64 { return float64(t.finished) / max(t.seconds, 1e-9) }
 
 // admission identifies a running transaction to the scheduler.
@@ -133,7 +136,7 @@ func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
 		return min(narrowSlots, connections), 1
 	case connections == 1 && s.sizer.timings < timingWindow:
 		// With one connection, a batch costs no concurrency, so a few slow calls at the start must not prevent batches.
-		return 1, s.sizer.size(0)
+		return 1, s.sizer.size(ignoreTimings)
 	case connections == 1:
 		return 1, s.sizer.size(s.sizer.handlerTime)
 	case s.active == single:
@@ -184,22 +187,37 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 	}
 
 	elapsed := s.busyTime - s.periodStart
-	ended := s.period.transactions
-	hasSettled := s.runningUnder[s.active] == s.running && ended > s.running
 
 	switch {
-	case s.settling && (hasSettled || elapsed > maxSettling):
+	case s.settling && s.hasSettled(elapsed):
 		s.settling = false
-	case !s.settling && elapsed >= periodDuration && ended >= periodTransactions && ended%s.round == 0:
+		s.beginPeriod()
+	case !s.settling && s.isPeriodComplete(elapsed):
 		s.period.seconds = elapsed.Seconds()
 		s.endPeriod()
-	default:
-		return
+		s.beginPeriod()
 	}
+}
 
+// hasSettled reports whether measuring can begin after a switch of the strategy.
+func (s *scheduler) hasSettled(elapsed time.Duration) bool {
+	previousStrategyHasEnded := s.runningUnder[s.active] == s.running
+	firstRoundHasEnded := s.period.transactions > s.running
+
+	return (previousStrategyHasEnded && firstRoundHasEnded) || elapsed > maxSettling
+}
+
+// isPeriodComplete reports whether the period is long enough, and consists of whole rounds.
+func (s *scheduler) isPeriodComplete(elapsed time.Duration) bool {
+	ended := s.period.transactions
+
+	return elapsed >= periodDuration && ended >= periodTransactions && ended%s.round == 0
+}
+
+func (s *scheduler) beginPeriod() {
 	s.period = tally{}
 	s.periodStart = s.busyTime
-	s.round = s.running + 1
+	s.round = s.running + 1 // the transaction that has just ended had a slot too
 }
 
 // learn updates the batch size. It is also called for a transaction that finishes after its slot has timed out.

@@ -38,10 +38,15 @@ type sizer struct {
 	subtransactions float64 // the recent peak of savepoints per handler call
 }
 
-// size returns the largest worthwhile batch for calls that take callTime seconds. With 0, timings are ignored.
+// ignoreTimings is the call time with which size applies only the limits that do not depend on timings.
+const ignoreTimings = 0
+
+// size returns the largest worthwhile batch for calls that take callTime seconds.
 func (s *sizer) size(callTime float64) int {
 	// A failure wastes the calls up to the failing call, (size+1)/2 on average. Division by zero yields +Inf: no limit.
-	size := min(s.conflictLimit, 2*maxRepeated/s.failureRate-1, maxSubtransactions/math.Round(s.subtransactions))
+	failureLimit := 2*maxRepeated/s.failureRate - 1
+	savepointLimit := maxSubtransactions / math.Round(s.subtransactions)
+	size := min(s.conflictLimit, failureLimit, savepointLimit)
 
 	if callTime > 0 {
 		size = min(size, targetHold.Seconds()/callTime)
@@ -69,8 +74,7 @@ func (s *sizer) observe(under strategy, o observation) {
 	switch o.ending {
 	case conflicted:
 		s.conflictLimit = max(2, min(victimShrink*s.conflictLimit, conflictShrink*float64(o.size)))
-
-		fallthrough
+		s.failureRate += 1.0 / failureWindow
 	case failed:
 		s.failureRate += 1.0 / failureWindow
 	case oversized: // earlier timings are obsolete
@@ -79,18 +83,23 @@ func (s *sizer) observe(under strategy, o observation) {
 		s.narrowTime = perCall
 		s.fastestCall = o.fastestCall.Seconds()
 	case committed:
-		s.timings++
-		weight := 1 / float64(min(s.timings, timingWindow))
-		s.handlerTime += weight * (perCall - s.handlerTime)
-		s.fastestCall = recentMinimum(s.fastestCall, o.fastestCall.Seconds(), weight)
+		s.averageTimings(under, o, perCall)
+	}
+}
 
-		overhead := (o.duration - o.inHandlers).Seconds()
-		s.overhead += weight * (overhead - s.overhead)
-		s.leastOverhead = recentMinimum(s.leastOverhead, overhead, weight)
+// averageTimings adds a committed transaction to the moving averages. perCall is its time per handler call, in seconds.
+func (s *sizer) averageTimings(under strategy, o observation, perCall float64) {
+	s.timings++
+	weight := 1 / float64(min(s.timings, timingWindow))
+	s.handlerTime += weight * (perCall - s.handlerTime)
+	s.fastestCall = recentMinimum(s.fastestCall, o.fastestCall.Seconds(), weight)
 
-		if under == narrow {
-			s.narrowTime += weight * (perCall - s.narrowTime)
-		}
+	overhead := (o.duration - o.inHandlers).Seconds()
+	s.overhead += weight * (overhead - s.overhead)
+	s.leastOverhead = recentMinimum(s.leastOverhead, overhead, weight)
+
+	if under == narrow {
+		s.narrowTime += weight * (perCall - s.narrowTime)
 	}
 }
 

@@ -55,27 +55,43 @@ func (s *scheduler) startDueTrial() {
 
 // isPromising reports whether a strategy could be the best for the load of the last period.
 func (s *scheduler) isPromising(candidate strategy) bool {
-	p := s.period
-	rate := p.rate()
-	hasBatches := 20*p.batches > p.transactions // more than 5% of the transactions were batches
-
 	switch candidate {
 	case narrow:
-		busy := p.inFlight >= 3*narrowSlots*p.transactions
-		perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
-		couldWin := hasBatches && narrowSlots/perEvent > rate
-
-		return busy && (s.incumbent == narrow || (s.incumbent == wide && couldWin)) && s.allowsLargeBatches()
+		return s.isNarrowPromising()
 	case single:
-		areSmall := p.finished < 2*cautiousSize*p.transactions
-		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
-
-		return s.incumbent == single || (hasBatches && (areSmall || couldWin))
+		return s.isSinglePromising()
 	default:
-		// The candidate is wide. Without a queue it forms no batches, and would win a tie with single that says nothing
-		// about the next burst.
-		return s.incumbent != single || p.inFlight > 2*s.connections*p.transactions
+		return s.isWidePromising()
 	}
+}
+
+// isNarrowPromising requires several events in flight for each of narrow's slots, and a fast handler. As a challenger,
+// narrow runs only against wide, and only if its best possible rate exceeds the current rate.
+func (s *scheduler) isNarrowPromising() bool {
+	p := s.period
+	busy := p.inFlight >= 3*narrowSlots*p.transactions
+	perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
+	couldWin := p.hasBatches() && narrowSlots/perEvent > p.rate()
+
+	return busy && (s.incumbent == narrow || (s.incumbent == wide && couldWin)) && s.allowsLargeBatches()
+}
+
+// isSinglePromising lets single challenge only a strategy that forms batches. These batches must be small, or the best
+// possible rate without batches must exceed the current rate.
+func (s *scheduler) isSinglePromising() bool {
+	p := s.period
+	areSmall := p.finished < 2*cautiousSize*p.transactions
+	couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > p.rate()
+
+	return s.incumbent == single || (p.hasBatches() && (areSmall || couldWin))
+}
+
+// isWidePromising lets wide challenge single only if events are queueing. Without a queue, wide forms no batches, and
+// would win a tie with single that says nothing about the next burst.
+func (s *scheduler) isWidePromising() bool {
+	hasQueue := s.period.inFlight > 2*s.connections*s.period.transactions
+
+	return s.incumbent != single || hasQueue
 }
 
 // judgeTrial returns the faster strategy, and schedules the next trial of the slower strategy.

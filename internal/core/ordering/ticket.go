@@ -42,6 +42,12 @@ type Outcome struct {
 	failed bool // valid once done is closed
 }
 
+// The arguments of Outcome.record.
+const (
+	success = false
+	failure = true
+)
+
 func newOutcome() *Outcome { return &Outcome{done: make(chan struct{})} }
 
 func (o *Outcome) record(failed bool) {
@@ -54,7 +60,7 @@ func (o *Outcome) record(failed bool) {
 // Unordered is the ticket of every message without an ordering key. It never waits, and nothing waits for it.
 var Unordered = func() *Ticket {
 	succeeded := newOutcome()
-	succeeded.record(false)
+	succeeded.record(success)
 
 	return &Ticket{predecessor: succeeded, own: succeeded, dispatchNext: func() {}}
 }()
@@ -148,7 +154,7 @@ func (t *Ticket) RecordOutcome(err error) { t.own.record(err != nil || t.Predece
 // NackAfterPredecessor nacks a message because an earlier message has failed. The caller returns no error to outer
 // middlewares: nothing is wrong with this message, and Retry would repeat it, or a PoisonQueue take it.
 func (t *Ticket) NackAfterPredecessor() {
-	t.own.record(true)
+	t.own.record(failure)
 	t.refused.Store(true)
 	t.msg.Nack()
 }

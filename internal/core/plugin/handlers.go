@@ -1,5 +1,7 @@
 package plugin
 
+import "maps"
+
 // Handlers returns the names of the running handlers, and for each handler whether it has had a message.
 //
 // Only a message tells which subscription belongs to which handler. So a handler that stops without any message stays
@@ -21,8 +23,9 @@ func (rs *Routers) Handlers() map[string]bool {
 			}
 		}
 
-		for name, since := range r.unassigned {
-			if since <= newestQuiet && !handlers[name] {
+		for name, firstPossible := range r.unassigned {
+			mayStillRun := firstPossible <= newestQuiet
+			if mayStillRun && !handlers[name] {
 				handlers[name] = false
 			}
 		}
@@ -37,4 +40,21 @@ func (r *router) assign(s *subscription, handler string) {
 
 	s.handler = handler
 	delete(r.unassigned, handler)
+}
+
+// updateUnassigned is called when a subscription begins. It forgets the handlers that the router no longer has, and
+// adds the router's new handlers to r.unassigned. The caller holds the lock.
+func (r *router) updateUnassigned() {
+	names := r.Handlers()
+	for s := range r.subscriptions {
+		delete(names, s.handler)
+	}
+
+	maps.DeleteFunc(r.unassigned, func(name string, _ int) bool { return names[name] == nil })
+
+	for name := range names {
+		if r.unassigned[name] == 0 {
+			r.unassigned[name] = r.begun
+		}
+	}
 }

@@ -2,7 +2,6 @@ package plugin
 
 import (
 	"context"
-	"maps"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -36,18 +35,7 @@ func (r *router) begin() *subscription {
 		r.startWork()
 	}
 
-	names := r.Handlers()
-	for s := range r.subscriptions {
-		delete(names, s.handler)
-	}
-
-	maps.DeleteFunc(r.unassigned, func(name string, _ int) bool { return names[name] == nil })
-
-	for name := range names {
-		if r.unassigned[name] == 0 {
-			r.unassigned[name] = r.begun
-		}
-	}
+	r.updateUnassigned()
 
 	s := &subscription{number: r.begun}
 	r.subscriptions[s] = true

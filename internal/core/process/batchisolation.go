@@ -11,30 +11,15 @@ import (
 // chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
 // snapshot of the first. It asks for the server's level once per consumer.
 func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
-	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
+	keeper, keepsSnapshot := t.p.DB.Engine.(session.SnapshotKeeper)
 	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
-	if len(t.Members) == 1 || !ok || hasLevel {
+	if len(t.Members) == 1 || !keepsSnapshot || hasLevel {
 		return nil
 	}
 
-	known := &t.first.Call.consumer.serverIsolation
-	if known.Load() == nil {
-		tx, err := t.p.DB.Begin(ctx, nil)
-		if err != nil {
-			return err
-		}
-
-		level, err := keeper.DefaultIsolation(ctx, tx)
-		tx.End(err)
-		if err != nil {
-			return err
-		}
-
-		known.Store(&level)
-	}
-
-	if *known.Load() != sql.LevelRepeatableRead {
-		return nil
+	serverLevel, err := t.serverIsolation(ctx, keeper)
+	if err != nil || serverLevel != sql.LevelRepeatableRead {
+		return err
 	}
 
 	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
@@ -49,6 +34,27 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	t.options = &sql.TxOptions{Isolation: t.isolation}
 
 	return nil
+}
+
+// serverIsolation returns the server's default isolation level. The consumer remembers the answer.
+func (t *Transaction) serverIsolation(ctx context.Context, keeper session.SnapshotKeeper) (sql.IsolationLevel, error) {
+	known := &t.first.Call.consumer.serverIsolation
+	if known.Load() == nil {
+		tx, err := t.p.DB.Begin(ctx, nil)
+		if err != nil {
+			return sql.LevelDefault, err
+		}
+
+		level, err := keeper.DefaultIsolation(ctx, tx)
+		tx.End(err)
+		if err != nil {
+			return sql.LevelDefault, err
+		}
+
+		known.Store(&level)
+	}
+
+	return *known.Load(), nil
 }
 
 // learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
@@ -74,10 +80,7 @@ func (t *Transaction) learnForBatches() {
 
 	switch {
 	case !t.Store.Batch: // the findings below concern only batches
-	// Either the configured level has proved unfit for the batch, or the batch would need SERIALIZABLE for a handler
-	// that reads.
-	case !t.hasChosenIsolation() && t.Session.NeededIsolation() != sql.LevelDefault,
-		t.hasChosenIsolation() && hasRead && c.consumer.needsGapLocks.Load():
+	case t.isUnfitForBatch(c, hasRead):
 		wasKnown := c.consumer.avoidsBatches.Swap(true)
 		if !wasKnown {
 			logger.Info("Inbox now runs a handler without batches, "+
@@ -92,6 +95,15 @@ func (t *Transaction) learnForBatches() {
 				"unless WithConsumerTxOptions sets another level", c.Event.LogFields())
 		}
 	}
+}
+
+// isUnfitForBatch reports whether the batch t has shown that the handler of c must run alone.
+func (t *Transaction) isUnfitForBatch(c *Call, hasRead bool) bool {
+	if t.hasChosenIsolation() { // the batch would need SERIALIZABLE, at which the handler's reads take locks
+		return hasRead && c.consumer.needsGapLocks.Load()
+	}
+
+	return t.Session.NeededIsolation() != sql.LevelDefault // the configured level has proved unfit
 }
 
 // AvoidsBatches reports whether the call's consumer must run alone, because a batch would either read outdated rows or

@@ -111,21 +111,25 @@ func (t *Transaction) judgeRollback() {
 
 	c := t.running.Load().Call
 	rolledBackAt := store.StateOf[lastRollback](t.p.DB).at.Load()
-	t.deadlocked = time.Since(*rolledBackAt) < t.p.DB.Timing.Resume
+	returnedAtOnce := time.Since(*rolledBackAt) < t.p.DB.Timing.Resume
 
-	if t.deadlocked { // handlers that share a mutex would also deadlock with each other
+	if returnedAtOnce { // handlers that share a mutex would also deadlock with each other
 		c.consumer.hasDeadlocked.Store(true)
 		c.consumer.throttle.beginLongestPhase()
 	}
 
-	// A handler with the sql.Tx itself may have been using it unseen, and then also returns at once. So such a handler
-	// counts as slow at the call's first rollback. It counts as deadlocked only if it returns at once after a further
-	// rollback.
-	if !t.deadlocked || t.Session.IsExposed() {
-		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
-		t.deadlocked = t.deadlocked && c.settings.rolledBack
-		c.settings.rolledBack = true
+	if returnedAtOnce && !t.Session.IsExposed() {
+		t.deadlocked = true
+
+		return
 	}
+
+	// The handler is slow, or it has the sql.Tx itself. In the second case it may have been using the transaction
+	// unseen, and then also returns at once. So it counts as slow at the call's first rollback, and as deadlocked only
+	// if it returns at once after a further rollback.
+	c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
+	t.deadlocked = returnedAtOnce && c.settings.rolledBack
+	c.settings.rolledBack = true
 }
 
 // throttlePatience returns how long a call waits for the throttle while no transaction ends. After a deadlock, the call

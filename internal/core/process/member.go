@@ -90,7 +90,8 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
 	defer func() {
 		session := m.transaction.Session
-		if session.Explain(nil) == nil {
+		needsNewTransaction := session.Explain(nil) != nil
+		if !needsNewTransaction {
 			return
 		}
 
@@ -114,7 +115,9 @@ func (m *Member) HasRun() bool { return m.ran }
 // CheckOpen returns an error if the handler has ended the transaction, or has left it in a state that must not be
 // committed.
 func (m *Member) CheckOpen(ctx context.Context) error {
-	return m.CheckClaim(ctx, false)
+	const thorough = false
+
+	return m.CheckClaim(ctx, thorough)
 }
 
 // CheckClaim is like CheckOpen. If thorough is set, it also detects that the handler has begun another transaction.

@@ -42,7 +42,9 @@ func (t *Transaction) RescueOutputs() {
 				return err
 			}
 
-			record, err := db.Ledger.Record(ctx, own, event.Key, true)
+			const withOutputs = true
+
+			record, err := db.Ledger.Record(ctx, own, event.Key, withOutputs)
 			if err == nil && record.Processed && len(record.Outputs) == 0 {
 				_, err = db.Ledger.StoreOutputs(ctx, own, event.Key, relay.Row(outputs))
 			}

@@ -16,12 +16,12 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 	}
 
 	registered := len(m.afterCommitFuncs())
-	kept := false
+	succeeded := false
 	endMessages := m.scopeMessages()
 
 	defer func() {
-		endMessages(kept)
-		if kept {
+		endMessages(succeeded)
+		if succeeded {
 			return
 		}
 
@@ -42,7 +42,7 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 
 	m.transaction.Session.NoteError(err)
 
-	kept = err == nil
+	succeeded = err == nil
 
 	return err
 }

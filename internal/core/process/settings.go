@@ -35,27 +35,14 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 		return true
 	}
 
-	s := &c.settings
-
-	if t.Session.NeedsLongerTurns() && !s.longTurns {
-		s.longTurns = true
-
-		// The limit for later events is derived from this event's duration. The longest limit would be costly, because
-		// a nested transaction that waits for another goroutine stalls until the limit has passed.
-		longest := p.DB.Timing.LongTurn
-		limit := min(longest/10+2*time.Since(t.began), longest)
-
-		previous := c.consumer.turn.Swap(int64(limit))
-		if previous == 0 {
-			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, "+
-				"and now runs these transactions one after another", c.Event.LogFields())
-		}
+	if t.Session.NeedsLongerTurns() && !c.settings.longTurns {
+		p.lengthenTurns(c, t)
 
 		return true
 	}
 
-	if t.Session.NeedsGuards() && !s.guarded {
-		s.guarded = true
+	if t.Session.NeedsGuards() && !c.settings.guarded {
+		c.settings.guarded = true
 
 		return true
 	}
@@ -65,6 +52,31 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 		return false
 	}
 
+	p.changeIsolation(c, t, needed)
+
+	return true
+}
+
+// lengthenTurns lets the goroutines of a handler wait longer for each other's transactions. The call gets the longest
+// limit, and the consumer's later events get a limit that is derived from the duration of t.
+func (p *Processor) lengthenTurns(c *Call, t *Transaction) {
+	c.settings.longTurns = true
+
+	// The longest limit would be costly for all events, because a nested transaction that waits for another goroutine
+	// stalls until the limit has passed.
+	longest := p.DB.Timing.LongTurn
+	limit := min(longest/10+2*time.Since(t.began), longest)
+
+	previous := c.consumer.turn.Swap(int64(limit))
+	if previous == 0 {
+		p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, "+
+			"and now runs these transactions one after another", c.Event.LogFields())
+	}
+}
+
+// changeIsolation makes the call's next transaction begin at the level that its failed transaction t has needed.
+func (p *Processor) changeIsolation(c *Call, t *Transaction, needed sql.IsolationLevel) {
+	s := &c.settings
 	if s.polled && needed == sql.LevelSerializable {
 		p.Advice.WarnAt(advice.Polling, c.Event.Event, nil)
 	}
@@ -73,8 +85,6 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 	s.patience = t.Session.Patience()
 	s.polled = t.isolation == sql.LevelSerializable
 	p.learnIsolation(c, needed)
-
-	return true
 }
 
 // wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be

@@ -72,7 +72,9 @@ func (ps *Publishers) publish(
 	given := ps.Detach(ctx, p.Messages)
 	stop := CancelAfter(limit, given)
 
-	ps.observe(given, true)
+	const wasKept = true
+
+	ps.observe(given, wasKept)
 
 	err := call.Recover(func() error { return publisher.broker.Publish(p.Topic, given...) })
 

@@ -77,7 +77,9 @@ func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*messa
 		}
 	}
 
-	p.all.observe(messages, false)
+	const wasKept = false
+
+	p.all.observe(messages, wasKept)
 
 	return publishAndReport(p.name, p.broker, topic, messages)
 }

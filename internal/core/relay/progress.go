@@ -119,15 +119,19 @@ func (p *progress) noteKept(left []wire.Publication) {
 	p.left.Kept = left
 }
 
-// noteFailure records that a delivery has not published everything. isRouted means that a router was to publish its
-// returned messages.
-func (p *progress) noteFailure(text string, isRouted bool) {
+// noteFailure records that a delivery has not published everything.
+func (p *progress) noteFailure(text string) {
 	if text != p.lastError {
 		p.changes++
 	}
 
 	p.lastError = text
-	p.left.ReturnedFailed = p.left.ReturnedFailed || isRouted
+}
+
+// noteReturnedFailure is like noteFailure, for a failure that concerns the returned messages.
+func (p *progress) noteReturnedFailure(text string) {
+	p.noteFailure(text)
+	p.left.ReturnedFailed = true
 }
 
 // noteResult records what the router's publisher has reported about the returned messages.
@@ -143,7 +147,7 @@ func (p *progress) noteResult(result publish.Result) {
 		return
 	}
 
-	p.noteFailure(identity.LastError(result.Err), true)
+	p.noteReturnedFailure(identity.LastError(result.Err))
 
 	isInboxPublisher := result.Publisher != "" // a publisher from publish.Watch has no name
 	canRepeatCall := isInboxPublisher &&
@@ -187,10 +191,10 @@ func (p *progress) readAnswer() {
 	case published:
 		p.dropReturned()
 	case nacked:
-		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
+		p.noteReturnedFailure(cmp.Or(p.lastError, errNotReturned))
 	case poisoned:
 		p.withheld = true
-		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
+		p.noteReturnedFailure(cmp.Or(p.lastError, errNotReturned))
 	case unproven:
 		p.withheld = true
 		if p.left.ReturnedFailed && p.left.Routed == nil { // the messages may be published by now

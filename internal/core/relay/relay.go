@@ -79,12 +79,14 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		store.Sleep(ctx, p.backoff)
 	}
 
-	returned = d.Outputs.Returned
-	if !isFirst || !d.ranHandler() {
+	if isFirst && d.ranHandler() { // the router gets the very messages that the handler has just returned
+		returned = d.Outputs.Returned
+	} else {
 		returned = r.Publishers.Detach(ctx, left.Returned)
 	}
 
-	r.handOver(p, d, returned, err != nil)
+	withError := err != nil
+	r.handOver(p, d, returned, withError)
 
 	return returned, err
 }
@@ -126,8 +128,13 @@ func (r *Relay) publishKept(
 
 	r.update(p, func() {
 		p.noteKept(staying)
-		if err != nil {
-			p.noteFailure(identity.LastError(err), d.routerTopic() != "")
+
+		switch {
+		case err == nil:
+		case d.routerTopic() != "": // the error may also keep the returned messages from the router
+			p.noteReturnedFailure(identity.LastError(err))
+		default:
+			p.noteFailure(identity.LastError(err))
 		}
 	})
 

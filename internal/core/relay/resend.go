@@ -162,14 +162,11 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 		return nil
 	}
 
-	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) {
-		return shard.Ledger.Record(ctx, tx, w.Key, true)
-	})
+	outputs, err := readOutputs(ctx, shard, w.Key)
 	if err != nil {
 		return err
 	}
 
-	outputs, _ := wire.DecodeOutputs(record.Outputs) // undecodable outputs are left to a newer version
 	canResend := len(outputs.Kept) > 0 || outputs.Routed != nil
 	isForeign := !isOwn && outputs.Program != program()
 	if !canResend || isForeign {
@@ -182,22 +179,45 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard}
-	failed := p.blocks.blockedFor(w.LastError) // the destinations to skip; publishKept adds those that fail
+	p.publishUnlessBlocked(ctx, d, w.LastError)
+
+	return nil
+}
+
+// readOutputs returns the saved outputs of an event. Outputs that cannot be decoded are no error, because they are left
+// to a newer version.
+func readOutputs(ctx context.Context, shard *store.DB, key identity.Key) (wire.Outputs, error) {
+	const withOutputs = true
+
+	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) {
+		return shard.Ledger.Record(ctx, tx, key, withOutputs)
+	})
+	if err != nil {
+		return wire.Outputs{}, err
+	}
+
+	outputs, _ := wire.DecodeOutputs(record.Outputs)
+
+	return outputs, nil
+}
+
+// publishUnlessBlocked publishes the outputs of d, except to the destinations that earlier failures of this pass block.
+// Its own failures block later events in turn. lastError is the error of the previous attempt at these outputs.
+func (p *pass) publishUnlessBlocked(ctx context.Context, d Delivery, lastError string) {
+	failed := p.blocks.blockedFor(lastError) // the destinations to skip; publishKept adds those that fail
 	mayBlock := time.Now().After(p.blocksFrom)
 
 	progress, left, _ := p.takeTurn(ctx, d)
 	defer p.endTurn(progress)
 
-	err = p.publishKept(ctx, progress, d, left, failed)
+	err := p.publishKept(ctx, progress, d, left, failed)
 	if p.failure == nil {
 		p.failure = err
 	}
 
 	if mayBlock {
-		p.blocks.add(failed, w.LastError)
+		p.blocks.add(failed, lastError)
 	}
-
-	return nil
 }
 
 // isBeingPublished reports whether this process or another live process is publishing an event's outputs.

@@ -46,6 +46,18 @@ func (r *Relay) saveAndRepeat() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	r.forgetOldProgress()
+
+	r.scheduled = len(r.events) > 0
+	if r.scheduled {
+		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
+	} else {
+		r.events = nil
+	}
+}
+
+// forgetOldProgress removes the progress that has not been used for shortMemory or longMemory. The caller holds r.mu.
+func (r *Relay) forgetOldProgress() {
 	now := time.Now()
 	crowded := len(r.events) > maxRemembered
 
@@ -60,13 +72,6 @@ func (r *Relay) saveAndRepeat() {
 		if p.turn == nil && now.Sub(p.usedAt) > memory {
 			delete(r.events, key)
 		}
-	}
-
-	r.scheduled = len(r.events) > 0
-	if r.scheduled {
-		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
-	} else {
-		r.events = nil
 	}
 }
 
@@ -111,7 +116,10 @@ func (r *Relay) unsavedChanges() (changes []change) {
 		// Wait while publishing is under way: the row can probably be deleted soon, which saves rewriting it now.
 		isEarly := p.lastError == "" && (p.turn != nil || p.handover != nil) && time.Since(p.usedAt) < shortMemory
 		if p.saved != p.changes && !isEarly {
-			changes = append(changes, change{p, p.changes, p.event, p.shard, p.left, p.lastError})
+			changes = append(changes, change{
+				progress: p, number: p.changes,
+				event: p.event, shard: p.shard, left: p.left, lastError: p.lastError,
+			})
 		}
 	}
 

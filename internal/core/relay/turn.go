@@ -18,10 +18,22 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	known := r.awaitTurn(ctx, d)
+	p, isFirst = mergeProgress(known, d.Outputs)
+	p.beginTurn(d, r.DB.Timing.Send)
+	r.remember(p)
+
+	return p, p.left, isFirst
+}
+
+// awaitTurn waits until no delivery has the turn and no router has the returned messages, and returns the progress of
+// the outputs. It returns nil if this process knows nothing about their commit, or if it gives up waiting. The caller
+// holds r.mu.
+func (r *Relay) awaitTurn(ctx context.Context, d Delivery) *progress {
 	for {
-		p = r.events[d.Event.Key]
+		p := r.events[d.Event.Key]
 		if p == nil || p.left.Stamp != d.Outputs.Stamp {
-			break
+			return nil
 		}
 
 		p.readAnswer()
@@ -32,43 +44,14 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		}
 
 		if p.turn == nil && p.handover == nil {
-			break
+			return p
 		}
 
 		patience := r.DB.Timing.Publish - time.Since(p.calledAt)
 		if patience <= 0 || !r.awaitOtherDelivery(ctx, p, patience) {
-			p = nil
-
-			break
+			return nil
 		}
 	}
-
-	switch {
-	case p == nil || p.left.Stamp != d.Outputs.Stamp:
-		p = newProgress(d.Outputs)
-		isFirst = true
-	case isAhead(d.Outputs, p.left): // another process has published more than this process knows
-		known := p.left
-
-		p = newProgress(d.Outputs)
-		isFirst = true
-		p.dropPublished(known)
-	// The database may have a failed call of the router that this process does not know.
-	case p.left.Routed == nil && len(p.left.Returned) > 0:
-		p.left.Routed = d.Outputs.Routed
-	}
-
-	p.event = d.Event
-	p.shard = d.shard
-	p.turn = make(chan struct{})
-	p.withheld = false
-	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
-	p.noteCall(r.DB.Timing.Send)
-	p.turnAt = p.calledAt
-	p.isResending = d.isResend()
-	r.remember(p)
-
-	return p, p.left, isFirst
 }
 
 // awaitOtherDelivery releases r.mu until the delivery that has the turn or the handover has ended, or patience has
@@ -99,6 +82,41 @@ func (r *Relay) awaitOtherDelivery(ctx context.Context, p *progress, patience ti
 	return true
 }
 
+// mergeProgress combines the progress that this process knows, which may be nil, with the saved outputs that a delivery
+// has brought. isNew reports that the result is a new progress, which has the messages of saved.
+func mergeProgress(known *progress, saved wire.Outputs) (p *progress, isNew bool) {
+	if known == nil {
+		return newProgress(saved), true
+	}
+
+	if isAhead(saved, known.left) { // another process has published more than this process knows
+		p = newProgress(saved)
+		p.dropPublished(known.left)
+
+		return p, true
+	}
+
+	// The database may have a failed call of the router that this process does not know.
+	if known.left.Routed == nil && len(known.left.Returned) > 0 {
+		known.left.Routed = saved.Routed
+	}
+
+	return known, false
+}
+
+// beginTurn gives the turn to a delivery. callLimit is the time for which the delivery counts as publishing, until its
+// first call of a publisher sets another limit.
+func (p *progress) beginTurn(d Delivery, callLimit time.Duration) {
+	p.event = d.Event
+	p.shard = d.shard
+	p.turn = make(chan struct{})
+	p.withheld = false
+	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
+	p.noteCall(callLimit)
+	p.turnAt = p.calledAt
+	p.isResending = d.isResend()
+}
+
 func (r *Relay) endTurn(p *progress) {
 	r.update(p, func() {
 		close(p.turn)
@@ -119,16 +137,17 @@ func countCalls(o wire.Outputs) int { return len(o.Kept) + min(len(o.Returned), 
 // publish. These calls have succeeded. A call stays if known has any of its UUIDs: returned messages may have become a
 // publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
-	isOut := func(messages []*message.Message) bool {
+	isPublished := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&
 			!slices.ContainsFunc(known.Kept, func(k wire.Publication) bool { return shareUUID(messages, k.Messages) })
 	}
 
-	if len(p.left.Returned) > 0 && isOut(p.left.Returned) {
+	if len(p.left.Returned) > 0 && isPublished(p.left.Returned) {
 		p.dropReturned()
 	}
 
-	kept := slices.DeleteFunc(slices.Clone(p.left.Kept), func(k wire.Publication) bool { return isOut(k.Messages) })
+	kept := slices.Clone(p.left.Kept)
+	kept = slices.DeleteFunc(kept, func(k wire.Publication) bool { return isPublished(k.Messages) })
 	if len(kept) < len(p.left.Kept) {
 		p.left.Kept = kept
 		p.changes++
