@@ -17,7 +17,7 @@ import (
 // ackStored acks the messages of an event that has been stored, now or earlier.
 func (s *subscription) ackStored(a queue.Arrival) {
 	for i, msg := range a.Received {
-		if i > 0 {
+		if i > 0 { // a.Fingerprint is that of the first message
 			a.Fingerprint = store.FingerprintOf(msg.Payload)
 		}
 
@@ -28,8 +28,8 @@ func (s *subscription) ackStored(a queue.Arrival) {
 // ackUnstored acks the broker's message of a delivery that was dispatched without being stored first.
 func (s *subscription) ackUnstored(d *delivery) { s.ack(d.arrived, d.Event, d.State().Collides) }
 
-// ack acks a broker's message. If its event is on record with another payload, ack first reports the collision, and
-// nacks a message that should be kept and cannot be stored.
+// ack acks a broker's message. collides says that its event is on record with another payload. ack then reports the
+// collision first and, with Settings.KeepCollisions, stores the message as a dead letter. If that fails, it nacks.
 func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) {
 	if collides {
 		s.host.Hooks.Collision(msg.Context(), ev.Event)

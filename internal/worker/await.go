@@ -12,8 +12,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// await waits for the message's ack or nack, and decides its outcome. It returns false if the subscription's shutdown
-// times out first.
+// await follows a message that the reader has received, and returns its outcome. It returns false if the subscription's
+// shutdown times out first.
+//
+// It first waits in awaitAnswer. After an ack or a nack, it waits for the end of the handler's transaction, and
+// conclude decides the outcome. After the handler's timeout (d.Watchdog), abandon decides it without the handler.
 func (s *subscription) await(d *delivery, start time.Time) (c completion, ok bool) {
 	direct := d.isDirect()
 	stored := !direct
@@ -27,7 +30,7 @@ func (s *subscription) await(d *delivery, start time.Time) (c completion, ok boo
 	}
 
 	dispatched := time.Now()
-	defer func() {
+	defer func() { // adds the duration to the result
 		c.took = max(time.Since(dispatched), 1) // 0 would mean that no handler got the message
 		if ok {
 			s.warnOfOvertaking(c)
@@ -141,6 +144,7 @@ func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool)
 
 		close(rolledBack)
 
+		// The handler counts as abandoned until it returns, which the router shows by its ack or nack.
 		select {
 		case <-d.Message.Acked():
 		case <-d.Message.Nacked():
@@ -148,7 +152,7 @@ func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool)
 		}
 
 		s.slots.abandoned.Add(-1)
-		s.backlogs.wakeAll()
+		s.backlogs.wakeAll() // too many abandoned handlers may have paused the fetches
 	}()
 
 	select {

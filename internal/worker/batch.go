@@ -13,7 +13,7 @@ const (
 )
 
 // nextBatch waits for a message, and adds the messages that have already arrived. It waits a moment for more if the
-// pace predicts a larger batch.
+// pace predicts a larger batch. It returns nil when no more messages will arrive.
 func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 	arrivals := s.receiver.arrivals
 

@@ -16,6 +16,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// To complete a leased message is to write the outcome of its attempt, which ends the lease. The steps are:
+//
+//  1. complete runs on the goroutine that has learned the outcome. It fills in the completion, and queues it.
+//  2. completeAll, the subscription's goroutine for this, collects the queued completions into batches.
+//  3. completeBatch writes a batch in one transaction, and then frees the slots of its messages.
+//  4. followUp reports each written completion, and schedules the next fetch.
+
 // completion is the outcome of an attempt, on its way to the database or to the broker.
 type completion struct {
 	queue.Completion
@@ -81,8 +88,8 @@ func (s *subscription) fillCompletion(c completion) completion {
 	finishedPublishing := c.Outcome == queue.Done && c.stage == attempt.Publishing
 	c.Published = finishedPublishing && !s.mustKeepOutputs(d)
 
-	// The message's last error also counts its crashes (see crashRecord). This attempt did not crash, so even a nack
-	// without an error has to replace that text.
+	// The last error in the table also counts the message's crashes (see crashRecord). This attempt did not crash, so
+	// even a nack without an error has to replace that text, and stores errNacked.
 	clearsCrashes := c.isFailure() && d.row.crashes != (crashRecord{})
 	replacesLastError := c.err != nil || clearsCrashes
 
@@ -108,7 +115,7 @@ func (s *subscription) fillCompletion(c completion) completion {
 	return c
 }
 
-// completeUnhandled completes a message that no handler gets.
+// completeUnhandled completes a message that no handler gets. Unless err is nil, it becomes the message's last error.
 func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
 	d.cancel(errCompleted)
 
@@ -117,8 +124,9 @@ func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err 
 	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err})
 }
 
-// mustKeepOutputs reports whether an event's outputs stay in the table when its message is completed. A redelivered
-// request needs its reply again, and withheld outputs are returned messages that the router has not taken.
+// mustKeepOutputs reports whether an event's outputs stay in the table when its message is completed. They stay in two
+// cases: the message is a request, whose redelivery needs the reply again, or the handler has returned messages that
+// the router has not taken ("withheld").
 func (s *subscription) mustKeepOutputs(d *delivery) bool {
 	return identity.IsRequest(d.Message.Metadata) || s.host.Processor.Relay.IsWithheld(d.Event.Key)
 }
@@ -233,7 +241,7 @@ func (s *subscription) writeCompletions(
 	return b, owned, err
 }
 
-// freeSlots releases the slots that the deliveries still have.
+// freeSlots releases the slots of a batch. It may be called twice for a delivery, and releases its slot only once.
 func (s *subscription) freeSlots(batch []completion) {
 	slots := 0
 

@@ -12,9 +12,18 @@ import (
 )
 
 // A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
-// suspect when its lease expires repeatedly, and suspects run alone. Only a message whose lease expired
-// while it ran alone becomes a dead letter for that. All processes read this state from the message's last error. To
-// "mark" a suspect is to write errSuspect as its last error, which happens before the suspect runs alone.
+// suspect when its lease expires repeatedly, and suspects run alone (see isolation.go). Only a message whose lease
+// expired while it ran alone becomes a dead letter for that.
+//
+// All processes read this state from the message's last error. A fetch that takes over an expired lease puts
+// queue.LeaseExpired before that text. To "mark" a suspect is to write errSuspect as its last error, which happens
+// before the suspect runs alone. For a message that crashes each process:
+//
+//	after            the last error is                 so the message
+//	one crash        "lease expired; "                 runs beside others again, unless that is its last attempt
+//	two crashes      "lease expired; lease expired; "  is a suspect, and is marked
+//	the marking      errSuspect                        runs alone
+//	a further crash  "lease expired; " and errSuspect  runs alone again, or becomes a dead letter if out of attempts
 
 // suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes,
 // and must not slow the consumer down.
@@ -24,7 +33,8 @@ const suspectAfter = 2
 var errSuspect = errors.New("inbox: suspected of crashing its process, so it runs alone")
 
 // judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message
-// whose last allowed attempt died beside other messages gets an extra attempt.
+// whose last allowed attempt died beside other messages gets an extra attempt. l.Attempts includes the attempt that is
+// about to begin.
 func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted error) {
 	r := parseCrashRecord(l.LastError)
 	crashedAlone := r.marked && r.expiries > 0

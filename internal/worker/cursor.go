@@ -7,23 +7,29 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// cursor decides where a fetch of due messages starts.
+// cursor decides where a fetch of due messages starts. A position is a due time in the queue's index.
 //
 // PostgreSQL keeps the index entries of leased and completed messages until they are vacuumed, which has to wait for
 // all transactions that might still see them. A fetch from the beginning of a queue reads them all. So most fetches
-// start where the last one ended, and miss messages that became due before that position. These are found by two kinds
-// of rarer fetches:
+// start about where the last one ended, and miss messages that became due before that position. Rarer fetches start
+// further back, and find those messages. There are three starting points:
 //
-//   - One fetch per soonCommit starts further back. It finds messages that became due in a transaction slower than
-//     soonCommit.
-//   - One fetch per poll interval starts at the beginning. It finds messages that were returned, that another process
-//     was about to lease, or that became due in a transaction slower than lateCommit. If this fetch is slow, the next
-//     such fetch waits for restAfterFetch times its duration, up to longestRest.
+//   - "near" is at least soonCommit before the last fetch. Most fetches start there.
+//   - "back" is at least lateCommit before the last fetch that started at back or at the beginning. One fetch per
+//     soonCommit starts there. It finds messages that became due in a transaction slower than soonCommit.
+//   - The beginning ("whole") is used by one fetch per poll interval. That fetch finds messages that were returned,
+//     that another process was about to lease, or that became due in a transaction slower than lateCommit. If it is
+//     slow, the next such fetch waits for restAfterFetch times its duration, up to longestRest.
+//
+// For example, a fetch from the beginning finds nothing at 10.0 s. Until 10.1 s, fetches start at near, the first of
+// them at 9.9 s. The first fetch after 10.1 s starts at back, which is 9.0 s.
+//
+// The caller calls next before each fetch, and advance after it.
 type cursor struct {
 	poll            time.Duration
 	near, back      queue.Cursor // the starting points that allow for soonCommit and for lateCommit
 	backAt, wholeAt time.Time    // when the next fetch from back, and from the beginning, is due
-	widerAt         time.Time    // when to start further back than the last time
+	widerAt         time.Time    // backAt or wholeAt: when a fetch will start further back than the last fetch did
 }
 
 // A message's due time is the start of its transaction, but the message is visible only after the commit. So a fetch
@@ -90,5 +96,5 @@ func nextStart(f queue.Fetched, limit int, late time.Duration) queue.Cursor {
 		return safe
 	}
 
-	return f.Last
+	return f.Last // the fetch has stopped at its limit, so more messages may lie between f.Last and safe
 }

@@ -35,7 +35,8 @@ const (
 var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
 	"to see the error here, give the handler a publisher from Inbox.Publisher")
 
-// decide returns the completion of an attempt that has ended in state s.
+// decide returns the completion of an attempt that has ended in state s. It chooses the outcome, for which the first
+// matching case counts, and then the action that carries the outcome out.
 func decide(s attempt.State, a answer, maxAttempts int) completion {
 	if a.Timeout != nil {
 		s.Err = a.Timeout
@@ -62,11 +63,13 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	case s.Unsent: // outputs can be unpublished despite an ack, with InTx or a poison queue
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
 	case ackedFailure && uncommitted && !unpublished:
+		// Nothing is committed, so the event does not stay on record, and another delivery can still handle it.
 		c.Outcome = queue.Done
 		c.Forgets = true
 	case a.Acked, s.Stage == attempt.Skipped, s.Stage == attempt.Deleted, s.Stage == attempt.Processed && !unpublished:
+		// After a skip or a commit that leaves nothing to publish, even a nack means that the message is done.
 		c.Outcome = queue.Done
-	case s.Stage == attempt.Publishing, unpublished:
+	case s.Stage == attempt.Publishing, unpublished: // the event is committed, but the router has nacked its outputs
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
 		c.err = cmp.Or(s.Err, errNotPublished)
 	case verdict.Reject:
@@ -89,6 +92,8 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	return c
 }
 
+// chooseAction returns the next step after an outcome. A leased message only needs its outcome written. For any other
+// message, the broker is still waiting for an answer.
 func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 	switch {
 	case s.Claim.IsLeased():

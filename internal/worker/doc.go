@@ -16,30 +16,47 @@
 // The files on that path, with their goroutines and locks:
 //
 //	receive.go       reads from the broker; one goroutine per broker subscription
-//	store.go         identifies and stores batches of messages; two goroutines
-//	unstored.go      dispatches a message without storing it, and stores it after a failure
-//	fetch.go         leases due messages; one goroutine per shard, which owns the cursor; backlogs.mu, backlog.mu
-//	dispatch.go      sends messages to the router; one goroutine, and one per running handler
+//	batch.go         collects arriving messages into batches
+//	identify.go      finds the event, the shard key and the ordering key of a message
+//	store.go         stores batches of messages; two goroutines
+//	ack.go           acks or nacks the broker's messages
+//	unstored.go      dispatches a direct message, and acts on its outcome
+//	storeleased.go   stores a direct message after a failure, or during its attempt
+//	backlog.go       knows whether a shard may have due messages, and wakes its fetches; backlogs.mu, backlog.mu
+//	fetch.go         leases due messages; one goroutine per shard, which owns the cursor
+//	cursor.go        decides where a fetch starts
+//	slots.go         limits the number of leased messages; slots.mu
+//	dispatch.go      sends messages to the router; one goroutine
+//	await.go         waits for the ack, the nack or the timeout; one goroutine per running handler
 //	delivery.go      the state of one dispatched message; atomics, and its attempt.Attempt
+//	lease.go         renews leases; one goroutine finds ending leases, one renews them; leases.mu
 //	decide.go        the pure function that turns an ended attempt and its ack or nack into an outcome
-//	lease.go         limits and renews leases; one goroutine finds ending leases, one renews them; leases.mu, slots.mu
-//	complete.go      records outcomes; one goroutine; postponing.mu
+//	complete.go      records outcomes; one goroutine
+//	backoff.go       the pause before the next attempt; postponing.mu
+//	history.go       the records that an outcome adds to a message's history
 //
-// The files that set it up:
+// The files that set it up, or serve all of it:
 //
 //	host.go          the settings and services that the inbox supplies
 //	workers.go       the subscribers of one inbox; Workers.mu
 //	subscriber.go    one message.Subscriber; subscriber.mu
 //	subscription.go  one Subscribe, from its start to its shutdown
 //	watch.go         polls the database for due messages and paused consumers; one goroutine per shard
+//	onshard.go       runs statements on the right shard, and waits out outages
+//	steps.go         reports the durations of steps, for metrics and traces
 //
 // The files for special cases:
 //
-//	order.go         keeps the messages of an ordering key in order on their way into the table
+//	orderingkey.go   chooses the ordering key of a message
+//	order.go         keeps the direct messages of an ordering key in order
 //	lanes.go         with shard keys, one goroutine per shard stores, renews or completes; lanes.mu
-//	crashes.go       runs a message alone if it may have crashed the process; atomics
+//	delay.go         reads the delay that a publisher has asked for
+//	republish.go     publishes the outputs of an event that is already processed
+//	crashes.go       finds the messages that may have crashed the process
+//	isolation.go     runs such messages alone; atomics
 //	breaker.go       recognises an open circuit breaker; atomics
-//	ids.go           two events with one id; identifies a requeued dead letter that arrived without an id
+//	collision.go     two events with one id
+//	reidentify.go    identifies a requeued dead letter that arrived without an id
 //	poison.go        copies of dead letters for a poison topic; one goroutine
 //	unstorable.go    messages that the database cannot store; unstorable.mu
 //	stray.go         refuses the ack of a stored message that has lost its context; a sync.Map for the process

@@ -17,6 +17,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// Fetching leases the due messages of the table, and queues them for dispatching. Each shard has one goroutine, which
+// runs fetchAll and sleeps until the shard's backlog wakes it. The goroutine then repeats these steps until no message
+// is due or no slot is free:
+//
+//  1. fetchIntoFreeSlots reserves slots.
+//  2. fetch leases up to that many messages in one transaction, and gives the unused slots back.
+//  3. deliverOrComplete completes the messages that need no handler, such as a message that is out of attempts.
+//  4. dispatchFetched, in isolation.go, queues the other messages for dispatching.
+
 // maxFetch limits the messages that are fetched in one transaction.
 const maxFetch = 512
 
@@ -111,6 +120,7 @@ func (s *subscription) fetch(
 	err = b.shard.Write(ctx, func(tx *store.Tx) (err error) {
 		start = time.Now()
 		lease := s.newLease()
+		// The latest outage counts, whether it was the main database's or this shard's.
 		lease.Outage = min(lease.Outage, b.shard.Outages.SinceOutage())
 		fetched, err = queue.For(b.shard).Fetch(ctx, tx, s.queue, lease, from, n)
 
@@ -131,7 +141,7 @@ func (s *subscription) fetch(
 	}
 
 	s.slots.give(n - len(fetched.Messages))
-	s.backlogs.wakeBehind(b)
+	s.backlogs.wakeBehind(b) // the other shards may be waiting for these slots
 	cursor.advance(from, fetched, n, time.Since(start), err, time.Now())
 
 	moreMayBeDue := err != nil || len(fetched.Messages) == n

@@ -13,7 +13,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// isolation lets one suspect of an inbox run at a time, while no other handler starts.
+// isolation lets one suspect of an inbox run at a time, while no other handler starts. A suspect is a message that may
+// have crashed a process (see crashes.go). If the process dies while a suspect runs alone, that suspect is to blame.
+//
+//  1. dispatchFetched finds a suspect among the fetched messages, sets taken, and calls isolate.
+//  2. isolate sets exclusive. From now on, takeSlots and tryStartUnstored let no other handler start.
+//  3. isolate returns the fetched messages to the table, and waits until all subscriptions are idle.
+//  4. dispatchOne leases and dispatches one message at a time, and isolate waits for each outcome.
+//  5. isolate clears exclusive, and clears taken once the last of these messages has finished.
+//
+// The waits in steps 3 and 4 are limited, see awaitDuringIsolation.
 type isolation struct {
 	taken     atomic.Bool // a subscription is running its suspects
 	exclusive atomic.Bool // other messages have to wait
@@ -143,7 +152,7 @@ func (s *subscription) isIdle() bool {
 		s.storingRedeliveries.Load() == 0 && time.Since(*s.lastRedelivery.Load()) >= s.host.DB.Timing.RedeliveryQuiet
 }
 
-// noteRedelivery makes suspects wait for Timing.RedeliveryQuiet from now on.
+// noteRedelivery keeps the subscription from counting as idle for Timing.RedeliveryQuiet, so suspects wait that long.
 func (s *subscription) noteRedelivery() {
 	now := time.Now()
 	s.lastRedelivery.Store(&now)

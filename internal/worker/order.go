@@ -21,6 +21,13 @@ import (
 //     because it makes the message wait for its predecessor inside the inbox.
 //  2. In its turn, a message is stored if its key is held, which means that earlier messages of the key are in the
 //     table (see [store.HeldKeys]). The queue then keeps its order. Otherwise the message is handled.
+//
+// takeInTurn gets each arriving message. It dispatches the message at once if it can. Otherwise takeAfter waits for the
+// message's turn on another goroutine. A held key is noticed in one of two places: by the event's claim, after which
+// storeHeld stores the message, or by a query before the dispatch (see needsLookup).
+//
+// For example, A and B have the same key. A is dispatched, and B waits. A fails, and is stored and acked. Now B has its
+// turn, but A holds the key, so B is stored behind A.
 
 // takeInTurn dispatches or stores an arriving message after the earlier messages of its ordering key
 // (WithStoreOnFailure). It returns false if the caller has to store the message now.
@@ -47,9 +54,10 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 		arrived.Nack()
 
 		return true
-	case hasTurn && !s.mayDispatchUnstored(a):
+	case hasTurn && !s.mayDispatchUnstored(a): // the message has to go through the table, and need not wait
 		return false
 	case (hasTurn || previous.precedes(ticket)) && !s.needsLookup(a):
+		// Nothing has to be awaited here: the message has its turn, or its ticket makes it wait inside the inbox.
 		dispatched := s.dispatchUnstored(a)
 		if dispatched {
 			return true
@@ -93,9 +101,11 @@ func nackInOrder(arrived *message.Message) {
 }
 
 // needsLookup reports whether the database has to be asked if the message's key is held, before the message is
-// dispatched. The claim of an event tests the key too, and the middleware claims before it calls the handler. But InTx
-// claims when the handler is already running, or never. A redelivered message needs no lookup, because it is stored
-// first, which tests its key.
+// dispatched. Two kinds of messages need no such query:
+//
+//   - A message whose event is claimed before the handler is called, as the middleware does. The claim tests the key.
+//     The claim of InTx does not suffice, because it comes when the handler is already running, or never.
+//   - A redelivered message. It is stored before its attempt, which tests the key too.
 func (s *subscription) needsLookup(a queue.Arrival) bool {
 	claimsBeforeHandler := s.wrapped || s.underMiddleware.Load()
 

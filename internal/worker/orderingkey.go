@@ -41,8 +41,9 @@ func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardK
 		key = sequenceKey
 	}
 
-	// The ticket orders by another key, so the next message must wait for this message's ack. If it were dispatched
-	// early, a failure of its predecessor would return it to the broker, out of its own key's order.
+	// The broker's subscriber, which has issued the ticket, orders by another key. So it must not send the next message
+	// before this message's ack. Otherwise a failure of this message would return the next message to the broker, out
+	// of the order of its own key.
 	if key != "" && key != ticket.Key() {
 		ordering.FromContext(msg.Context()).KeepNext()
 	}

@@ -14,6 +14,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// A message that arrives without an id is stored as a dead letter under a generated id. An operator may requeue it
+// after the service has learned to find its id. Under the generated id, other copies of the event would not be
+// recognised as duplicates. So each fetch calls storeUnderRealID, which stores such a message again under its real id.
+
 // storeUnderRealID replaces a requeued dead letter whose real id can now be found, so that its copies are deduplicated.
 // It reports whether it has completed the delivery. After a crash between storing and completing, the next attempt
 // stores a duplicate, which is skipped.
@@ -37,7 +41,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return false
 	}
 
-	// Prefer the stored ordering key: identify cannot find a key that came from the broker's subscriber again.
+	// Prefer the stored ordering key. If the key came from the broker's subscriber, identify can no longer find it.
 	if a.ShardKey == d.Event.ShardKey {
 		a.OrderingKey = cmp.Or(d.row.orderingKey, a.OrderingKey)
 	}
@@ -52,7 +56,8 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 }
 
 // hasGeneratedID reports whether the subscriber made up the event's id, for a message that had none. Such an id is a
-// ULID, and so contains a time. A producer's id that contains a time also sets ev.Time, but a generated id does not.
+// ULID, and so contains a time. A producer's id may contain a time too, but then ev.Time is set, which it never is for
+// a generated id.
 func hasGeneratedID(ev identity.Event) bool {
 	if !ev.Time.IsZero() {
 		return false

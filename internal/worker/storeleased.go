@@ -12,6 +12,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// A direct message has come from the broker to the handler without passing through the table. It is stored on two
+// occasions: by storeOnFailure after its attempt has failed, and by Reserve before its attempt has ended. Both call
+// storeLeased, which stores the message as if it had been fetched for this attempt. The outcome is then written like
+// that of any leased message.
+
 // storeOnFailure stores a message whose first attempt has failed, records the outcome of that attempt, and answers the
 // broker.
 func (s *subscription) storeOnFailure(c completion, until time.Time) {

@@ -16,6 +16,9 @@ import (
 
 // watch polls for paused consumers, and for due messages of idle subscriptions. One poll covers all subscriptions, so
 // its cost does not depend on their number. Slow polls are spaced out like slow fetches; see cursor.
+//
+// Without sharding, watchShard does both. With sharding, each shard gets a goroutine of watchShard for its due
+// messages, and watch itself reads the pauses and looks for new shards.
 func (w *Workers) watch(ctx context.Context) {
 	if db := w.host.DB; !db.IsSharded() {
 		w.watchShard(ctx, db)
