@@ -32,9 +32,12 @@ type Pool struct {
 
 // Borrow takes a connection from a pool. The caller calls giveBack when it has returned the connection.
 //
-// Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
-// waiting for the handlers, as a subscriber of watermill-sql does. The handler is then rolled back and repeated, unless
-// it is the only handler, the pool is too small to share, or part of its work may be committed.
+// While it waits, Borrow checks the pool periodically, and stops waiting in two cases:
+//
+//   - Handlers keep holding the whole pool, so no connection will become free. The statement fails.
+//   - The pool is stuck for another reason. Its other users may be waiting for the handlers, as a subscriber of
+//     watermill-sql does. So the handler gives way: it is rolled back and repeated. It goes on waiting instead if it is
+//     the only handler, if the pool is too small to share, or if part of its work may be committed.
 func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

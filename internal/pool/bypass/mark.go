@@ -8,6 +8,10 @@ import (
 // Go has no storage per goroutine, and a goroutine's id costs tens of microseconds, which every event would pay. So a
 // handler's number is written into its call stack, as one frame for each digit in base 4 and a final frame of start.
 // The number is read back from the return addresses. Number 0 has no digits.
+//
+// For example, 6 is 12 in base 4. callWithNumber(6, fn) calls digit2, which leads to digit1, then to start, and then to
+// fn. numbersOnStack walks outwards from fn: start begins a number, and the digits 1 and 2 follow. learnMarks finds out
+// once which return address belongs to which of these functions.
 
 const base = 4
 

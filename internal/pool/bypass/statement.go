@@ -9,6 +9,9 @@ import (
 
 // Statement is a statement that a handler sends to the pool. The handler waits for the statement, so the statement
 // would wait for ever for a lock or a connection that the handler holds.
+//
+// The caller logs the statement with [Statement.Report], takes a connection with [Statement.Borrow], and sends the
+// statement with [Statement.Watch]. The last two fail instead of waiting for ever.
 type Statement struct {
 	*Handler
 

@@ -8,6 +8,10 @@ import (
 // connSession tracks a virtual connection's statements in a handler's transaction, until the connection returns to the
 // virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
 // and may change that session and change it back.
+//
+// connSession has two jobs. steer keeps the later statements on the handler's connection, even if they lack the
+// handler's context. And a change must not reach the pool's next user: beforeJoined counts it as a leftover of the
+// transaction, and end takes that back unless a later statement, which may have been meant to undo it, has failed.
 type connSession struct {
 	scope   *session.Scope // nil before the first statement that joins a handler
 	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers
@@ -19,11 +23,11 @@ type connSession struct {
 // that reports writes.
 func (cs *connSession) steer(route Route) Route {
 	switch {
-	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()):
+	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()): // a new transaction
 		*cs = connSession{scope: route.Scope}
-	case route.Scope != nil:
+	case route.Scope != nil: // the same transaction, perhaps in another scope
 		cs.scope = route.Scope
-	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
+	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil: // the context is missing
 		return Route{Scope: cs.scope}
 	}
 

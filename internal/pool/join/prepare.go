@@ -6,6 +6,14 @@ import (
 	"database/sql/driver"
 )
 
+// A statement is prepared before anybody knows where it will run, because each execution is routed by its own context.
+// PrepareContext takes the first of these ways that applies:
+//
+//  1. If the real pool has already prepared the text, share that statement.
+//  2. Inside a transaction of the user, prepare the text in that transaction.
+//  3. If the caller holds no real connection, prepare the text on the real pool, for all virtual connections.
+//  4. Otherwise only have the server check the text. Each execution then sends the text.
+
 func (c *conn) Prepare(query string) (driver.Stmt, error) {
 	return c.PrepareContext(context.Background(), query)
 }

@@ -44,7 +44,14 @@ var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction 
 	"or wrap the function of ib.AddHandler in that middleware")
 
 // Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the
-// route of that transaction's BeginTx; otherwise outer is nil.
+// route of that transaction's BeginTx; otherwise outer is nil. The first matching row counts:
+//
+//	the user's transaction          ctx              the statement
+//	is in a handler's transaction   anything         runs in the user's transaction
+//	is on the pool on purpose       anything         runs in the user's transaction
+//	is on the pool                  has a handler    fails, because it would commit separately
+//	is on the pool                  has no handler   runs in the user's transaction
+//	does not exist                  anything         goes where ctx says
 func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
 	if outer != nil && (outer.Scope != nil || outer.Detached) { // the transaction decides, whatever ctx says
 		route = *outer

@@ -16,6 +16,10 @@ import (
 // rows passes the rows of a real result (the source) on to the user's code (the reader). Under a handler, another
 // statement may need the connection and buffer the remaining rows, so the reader holds the cursor's lock while it uses
 // the source or the buffers.
+//
+// A query may have several result sets, which form a list. The reader is in the set current. The source is in the set
+// last, and is ahead of the reader once rows have been buffered. Next returns the buffered rows of current first, and
+// fetches from the source only when the reader has caught up.
 type rows struct {
 	cursor *session.Cursor // nil outside a handler
 	source *sql.Rows       // nil when it is closed
@@ -174,7 +178,7 @@ func (r *rows) Next(dest []driver.Value) error {
 func (r *rows) HasNextResultSet() bool { return r.current.next != nil }
 
 func (r *rows) NextResultSet() (err error) {
-	for err == nil {
+	for err == nil { // skip the remaining rows of the current set
 		err = r.Next(nil)
 	}
 

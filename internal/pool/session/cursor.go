@@ -17,6 +17,10 @@ type Result interface {
 }
 
 // Cursor serialises the use of a [Result], which streams until another statement needs the connection.
+//
+// [Scope.Query] opens the result, which then occupies the connection as Session.cursor. The user's code gets each row
+// through [Cursor.Read]. finish frees the connection: after the last row, after Close, or when bufferResult has read
+// the remaining rows into memory for the sake of another statement.
 type Cursor struct {
 	statement statement
 	result    Result
@@ -25,7 +29,7 @@ type Cursor struct {
 	// Drivers end the transaction when the context of an open result ends. So the driver gets a context of its own,
 	// which ends only while a caller waits for the server. A deferred cancel that runs before a deferred Close is then
 	// harmless.
-	waiting   atomic.Bool
+	waiting   atomic.Bool        // a caller is waiting for the server
 	interrupt context.CancelFunc // ends the driver's context; nil if the statement's context cannot end
 	unwatch   func() bool        // stops watching the statement's context
 	draining  *time.Timer        // see drainLimit

@@ -8,6 +8,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A handler that sends no statement may be waiting for somebody who in turn waits for the handler's locks or for its
+// connection. The server cannot see such a deadlock. The inbox's deadlock watch calls FindDemand to learn whether
+// anybody waits for the transaction. If that lasts, it calls GiveWayNow, and the handler is repeated. Package bypass
+// calls GiveWay when the pool is stuck.
+
 // Demand is the resource of a transaction that others are waiting for.
 type Demand uint8
 

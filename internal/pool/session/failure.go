@@ -8,6 +8,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A session that has failed must not be committed, and refuses all further statements. The first reason is kept in
+// Session.failure. There are three ways to fail:
+//
+//	fail             the handler's further calls return the reason
+//	failForRetry     they return ErrMustRetry, and the handler's context ends; a new transaction may succeed
+//	failAndRollBack  like fail, and also rolls back at once, because the server may have ended the transaction
+//
+// These need Session.mu. Code that cannot take it calls Fail or GiveWay, which only leave the reason in
+// Session.reported. The next check picks the reason up through takeReported.
+
 var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
 	"which aborted the transaction")
 

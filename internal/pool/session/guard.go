@@ -7,6 +7,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A handler's statement can end the transaction behind the inbox's back, for example with COMMIT or, on MySQL, with DDL
+// or by failing. The session reacts in three ways:
+//
+//   - On a server that would then commit each later statement by itself, it engages the transaction's [store.Guard].
+//   - In a batch, which other events share, it refuses a statement that may commit (checkCommit).
+//   - Otherwise it remembers such a statement, so that the inbox can find out later whether work was committed.
+
 // admitByGuard shows the next statement to the transaction's [store.Guard], if the engine has set any.
 func (s *Session) admitByGuard(command sqltext.Command) error {
 	if s.tx.Guard == nil {

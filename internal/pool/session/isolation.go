@@ -10,6 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A transaction has one isolation level, which cannot change once it has begun. checkIsolation refuses a BeginTx of the
+// handler that asks for a stricter level. requireIsolation has the inbox repeat the handler at another level; its main
+// caller is checkSnapshot. A session is "adapted" if the inbox, and not the user or the server, has chosen its level.
+
 func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 	if dialect, ok := s.dialect.(isolationReader); !ok || wanted <= dialect.WeakestIsolation() {
 		return nil
@@ -44,6 +48,7 @@ type isolationReader interface {
 	DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error)
 }
 
+// readIsolation asks the server for its default level, unless the level of the transaction is already known.
 func (s *Session) readIsolation() (err error) {
 	if dialect, ok := s.dialect.(isolationReader); ok && s.isolation == sql.LevelDefault {
 		s.isolation, err = dialect.DefaultIsolation(s.ctx, s.tx)

@@ -26,9 +26,10 @@ type pollDetector struct {
 	patience time.Duration // is added to pollingTime and writingPollingTime, see Session.Patience
 
 	reads  map[string]read // by text and arguments
-	writes int
+	writes int             // counts the statements that may write or lock rows
 }
 
+// read describes the repetitions of one query with the same arguments.
 type read struct {
 	first   time.Time
 	repeats int

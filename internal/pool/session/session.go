@@ -6,6 +6,25 @@
 // A [Session] belongs to one transaction. Statements reach it through a [Scope], which adds the handler and the
 // savepoint that they belong to. Session.mu guards all state in this package, and is held whenever the package uses the
 // connection.
+//
+// A statement takes this path:
+//
+//	scope.go       Exec and the other entry points; Query is in cursor.go
+//	turn.go        waits until the statement may use the connection
+//	statement.go   checks the statement before it is sent, and records its outcome
+//	failure.go     keeps a failed session from being committed, and asks for a retry
+//
+// The other files:
+//
+//	savepoint.go   nested transactions; reuse.go saves their round trips, and overtaking.go detects a lost update
+//	checkpoint.go  savepoints that need no end
+//	snapshot.go    finds reads that MySQL would answer differently on a pool; polling.go finds a waiting handler
+//	isolation.go   checks the isolation level, and asks for another level
+//	guard.go       statements that may end the transaction
+//	leftovers.go   locks and settings that outlast the transaction
+//	staging.go     temporary tables that a commit clears
+//	idle.go        uses the connection while the handler does not
+//	demand.go      gives the transaction up when others wait for it
 package session
 
 import (
@@ -28,6 +47,9 @@ var ErrEnded = fmt.Errorf("inbox: the context belongs to a handler whose transac
 	sql.ErrTxDone)
 
 // Session coordinates the users of one transaction. It is safe for concurrent use.
+//
+// For each handler in the transaction, the inbox calls [Session.BeginCall], runs the handler with a [Scope], and calls
+// [Session.Settle]. It commits only if [Session.Check] returns nil.
 type Session struct {
 	ctx     context.Context // limits the transaction
 	tx      *store.Tx

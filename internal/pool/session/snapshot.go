@@ -16,6 +16,17 @@ import (
 // Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that
 // seems to wait for another commit is moved from SERIALIZABLE to READ COMMITTED. tests/ordinary/levels_test.go runs the
 // known cases at each level.
+//
+// For example, a handler reads a row, updates it, and reads it again. The first read takes the snapshot, and the update
+// makes the snapshot outdated. So the second read is refused, and the inbox repeats the handler at another level.
+//
+// checkSnapshot is called before each statement, and shows the statement to three trackers:
+//
+//	snapshot      one per transaction: does REPEATABLE READ still give the pool's result?
+//	accesses      one per transaction of the user: would READ COMMITTED give it?
+//	pollDetector  one per transaction: does the handler seem to wait for another commit?
+//
+// checkExposure is the counterpart for code that gets the sql.Tx itself, whose statements the session cannot see.
 
 // SnapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
 type SnapshotKeeper interface {
@@ -30,7 +41,7 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 		return nil
 	}
 
-	own := new(accesses)
+	own := new(accesses) // outside a savepoint, the statement would be a transaction of its own on a pool
 	if sc.savepoint != nil {
 		own = &sc.savepoint.accesses
 	}
@@ -77,7 +88,7 @@ func (s *Session) admitAccess(access sqltext.Access) bool {
 		return true
 	case sql.LevelReadCommitted:
 		return !s.needsGapLocks()
-	default:
+	default: // REPEATABLE READ, or a level that is not known yet
 		// The inbox's own queries may have taken the snapshot before the handler's statement.
 		if s.tx.HasRead.Load() {
 			s.snapshot.taken = true
@@ -96,7 +107,9 @@ type snapshot struct {
 	taken    bool // a statement may have taken the snapshot
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 
-	hasRead, needsGapLocks bool // tracked at every isolation level; see [Session.LocksAndReads]
+	// These fields are tracked at every isolation level. needsGapLocks says that READ COMMITTED could have changed the
+	// result of a statement. See [Session.LocksAndReads].
+	hasRead, needsGapLocks bool
 }
 
 // admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.
@@ -112,7 +125,7 @@ func (s *snapshot) admit(access sqltext.Access) (ok bool) {
 		s.outdated = s.taken
 
 		return true
-	default:
+	default: // MixedAccess or UnknownAccess, which may both read the snapshot and act on current rows
 		ok = access == sqltext.MixedAccess && !s.taken
 		s.taken = true
 		s.outdated = true

@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// statement is a call that occupies the connection.
+// statement is a call that occupies the connection. [Scope.start] checks the statement and creates this value, the
+// caller sends the statement, and finish records the outcome.
 type statement struct {
 	ctx       context.Context
 	scope     *Scope
@@ -46,6 +47,7 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 		return st, err
 	}
 
+	// The statement is admitted. Record what it may do.
 	if mayWrite {
 		sc.noteWrite()
 	}

@@ -9,9 +9,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/call"
 )
 
-// awaitTurn waits until the scope may use the connection, and buffers any open result. Savepoints form a stack, so a
-// goroutine waits for the end of another goroutine's savepoint. The caller holds the lock, which is released while
-// waiting.
+// The goroutines of a handler share one connection, whose savepoints form a stack. If a goroutine sent a statement
+// inside another goroutine's savepoint, the rollback of that savepoint would undo the statement. So each call first
+// waits for its turn, which comes when the other goroutine's savepoint has ended.
+//
+// But that other goroutine may itself be waiting for the caller. So once the connection has been idle for the turn
+// limit, the savepoint becomes "shared", and nobody waits for it any more. overtaking.go deals with the consequences.
+
+// awaitTurn waits until the scope may use the connection, and buffers any open result. forInTx says that the scope is
+// about to begin an InTx. The caller holds the lock, which is released while waiting.
 func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 	s := sc.session
 

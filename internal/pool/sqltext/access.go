@@ -22,7 +22,14 @@ const (
 // rowlessVerbs begin the statements that reach no rows unless a further clause or a function call does.
 var rowlessVerbs = strings.Fields(`do release savepoint select set show signal use with`)
 
-// accessCheck finds the [Access].
+// accessCheck finds the [Access]. add collects facts from the tokens, and result concludes from them. For example:
+//
+//	SELECT a FROM t                  SnapshotRead
+//	SELECT a FROM t FOR UPDATE       CurrentAccess
+//	INSERT INTO t VALUES (1)         ValuesInsert
+//	INSERT INTO t SELECT a FROM u    MixedAccess
+//	UPDATE t SET a = 1 WHERE id = 2  RowWrite
+//	CALL p()                         UnknownAccess
 type accessCheck struct {
 	verb, second, previous token // the first two tokens of the statement, and the latest token
 	search                 searchCheck
@@ -30,7 +37,7 @@ type accessCheck struct {
 	queries     int  // SELECT and TABLE clauses
 	hasValues   bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
 	mayHideRead bool // a stored function or a partial lock may read the snapshot
-	writes      bool // UPDATE or DELETE after WITH
+	writes      bool // the text has an UPDATE or DELETE, perhaps after WITH
 	refuted     bool // the text is ambiguous, or has several statements
 }
 

@@ -2,12 +2,14 @@ package sqltext
 
 import "strings"
 
-// dataCheck finds [Statement.DataOnly].
+// dataCheck finds [Statement.DataOnly]. It judges each statement of the text by its head, which is its first three
+// words: see headIsData. The text is DataOnly if all heads pass.
 type dataCheck struct {
 	single bool     // the text has no semicolon, so its first words decide
 	head   [3]token // the first words of the current statement
 	words  int      // the number of words in head
 
+	// nonEmpty says that the text has a word. proven and refuted say that the result is already true or false.
 	nonEmpty, proven, refuted bool
 }
 
@@ -26,6 +28,8 @@ func (c *dataCheck) add(t token) {
 	}
 }
 
+// headIsData reports whether the current statement is empty, reads or writes rows, or is a SET LOCAL of anything but a
+// mode of the transaction.
 func (c *dataCheck) headIsData() bool {
 	switch verb := c.head[0]; {
 	case c.words == 0:

@@ -35,7 +35,7 @@ var (
 	beforeName = []string{"table", "if", "not", "exists", "pg_temp."} // the words that may precede a new table's name
 )
 
-// effectsCheck finds the [Effects].
+// effectsCheck finds the [Effects]. It recognises each effect by a token, the two tokens before it, and the verb.
 type effectsCheck struct {
 	found Effects
 

@@ -5,7 +5,12 @@ import (
 	"strings"
 )
 
-// searchCheck finds out how an UPDATE or DELETE without subqueries selects its rows.
+// searchCheck finds out how an UPDATE or DELETE without subqueries selects its rows. For example:
+//
+//	UPDATE t SET a = 1 WHERE id = 2         RowWrite: by the column "id"
+//	UPDATE t SET a = 1 WHERE b = 2          KeyedWrite: by a column that the statement leaves alone
+//	UPDATE t SET a = 1 WHERE a = 2          CurrentAccess: by a column that the statement changes
+//	UPDATE t, u SET a = 1 WHERE t.id = 2    CurrentAccess: several tables
 type searchCheck struct {
 	previous token
 	clause   token // SET or WHERE; "" before both

@@ -22,7 +22,8 @@ type Statement struct {
 	Effects
 }
 
-// Parse classifies a text in one pass over its tokens.
+// Parse classifies a text in one pass over its tokens. Each conclusion has a check in a file of its own, whose method
+// add gets the tokens one at a time.
 func Parse(text string) Statement {
 	var (
 		read    readCheck

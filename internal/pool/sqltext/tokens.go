@@ -33,7 +33,8 @@ func tokens(query string) iter.Seq[token] {
 	}
 }
 
-// measure returns the length of the first token, white space or comment of text, or -1 if that is ambiguous.
+// measure returns the length of the first token, white space or comment of text, or -1 if that is ambiguous. skip is
+// true for white space and comments.
 func measure(text string) (length int, skip bool) {
 	switch first := text[0]; {
 	case first <= ' ':
