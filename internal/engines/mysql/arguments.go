@@ -11,6 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file encodes the arguments of statements. A list of any length is one JSON argument, which a placeholder such as
+// {keys} turns into a table; see shorthands in engine.go.
+
 // list encodes rows as a single argument: a JSON array of arrays.
 func list[T any](rows []T, row func(T) []any) string {
 	values := make([][]any, len(rows))
@@ -95,8 +98,9 @@ func lockAndRun(
 	return found, err
 }
 
-// micros returns SQL that converts a time to microseconds since 1970; moment converts such an argument back. Times are
-// never read or written in another form, so the time settings of the driver and of the session do not matter.
+// micros returns SQL that converts a time to microseconds since 1970. Times are never read or written in another form,
+// so the time settings of the driver and of the session do not matter.
 func micros(t string) string { return `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ` + t + `)` }
 
+// timeArgument is a placeholder for microseconds since 1970, converted to a time.
 const timeArgument = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`

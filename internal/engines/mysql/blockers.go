@@ -12,6 +12,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file finds out which connection waits for which, so that the inbox can notice a statement that waits for a
+// handler's own transaction; see [store.LockInspector]. The exact answer comes from the server's tables of row locks
+// (lockWaits), which need a privilege. Without it, the methods fall back on what any user may see.
+
 var _ store.LockInspector = Engine{}
 
 // BackendID returns the connection's id. On Vitess it returns 0, because a connection to vtgate is not a server's

@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A handler's own SQL can commit the transaction, and the claim with it. These methods let the inbox find out whether
+// that has happened; see [store.CommitDetector].
+
 var _ store.CommitDetector = Engine{}
 
 // EnsureStamp does nothing, because every claim already writes the transaction's stamp, a random number, to its row.

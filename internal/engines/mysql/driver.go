@@ -9,6 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has what the engine knows about go-sql-driver/mysql. It reads two things by reflection, so that this
+// package does not depend on the driver: the number of an error, and the status flags of a connection. CheckDriver and
+// LacksCode report a version of the driver in which they cannot be read.
+
 const goSQLDriver = "github.com/go-sql-driver/mysql"
 
 // DescribeDriver recognises go-sql-driver/mysql, which closes the connection when a statement's context ends.
@@ -57,7 +61,7 @@ func (e Engine) ClassifyError(err error) store.Meaning {
 	return store.Other
 }
 
-// Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
+// meanings lists the error numbers for each meaning. See https://mariadb.com/kb/en/mariadb-error-code-reference/.
 var meanings = map[store.Meaning][]uint64{
 	// A row changed since it was read; a deadlock or a conflict in Galera; a conflict in group replication.
 	store.Conflict:      {1020, 1213, 3101},
@@ -74,7 +78,7 @@ var meanings = map[store.Meaning][]uint64{
 	},
 }
 
-// duplicate is the error number of a duplicate key (ER_DUP_ENTRY).
+// duplicateKey is the error number of a duplicate key (ER_DUP_ENTRY).
 const duplicateKey = 1062
 
 // LacksCode reports whether err is a server's error whose number cannot be read. The driver declares a type only for

@@ -1,5 +1,9 @@
 // Package mysql keeps the inbox in MariaDB, MySQL or Vitess. It has all SQL that the inbox sends there.
 //
+// Statements name the tables by placeholders, and mostly give them the same aliases: l is an event's record in
+// {ledger}, p is a stored message in {payloads}, and o is a row of {outputs}. A list argument becomes a table r; see
+// shorthands.
+//
 // A statement in a handler's transaction needs a counterpart in sharded.go, which names the shard key so that vtgate,
 // the proxy of Vitess, can route it. Such a routed statement may name a new column only in an INSERT's column list,
 // because vtgate's copy of the schema lags.

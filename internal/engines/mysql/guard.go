@@ -12,9 +12,21 @@ import (
 )
 
 // The server can end a transaction without database/sql noticing: it rolls back after a deadlock, and commits before
-// DDL. With autocommit, each later statement of the handler would commit at once, although the claim may be gone. So an
-// engaged guard turns autocommit off until the end of the transaction. Later statements then begin a second
-// transaction, which IsOpen detects.
+// DDL. With autocommit, each later statement of the handler would commit at once, although the claim may be gone. A
+// guard prevents that:
+//
+//  1. The claim calls addGuard. The guard normally begins disengaged, because engaging it costs round trips. While
+//     every statement succeeds, the status flags in the server's answers show whether the transaction is open.
+//  2. Package session calls Admit before each statement of the handler, and Engage after a failed statement. Admit
+//     engages the guard if the statement could end the transaction.
+//  3. Engaging turns autocommit off until the end of the transaction. If the server ends the transaction after that,
+//     later statements begin a second transaction instead of committing.
+//  4. IsOpen detects such a second transaction. For a single event, it checks that the event's record still has the
+//     transaction's stamp, a random number that the claim has written. For a batch, it checks that a savepoint (the
+//     mark) still exists.
+//
+// For example, a handler ignores a deadlock and sends another INSERT. Engage runs after the failed statement, sees that
+// the transaction has ended, and fails with errRolledBack. So the INSERT cannot commit without its claim.
 
 // guard implements [store.Guard].
 type guard struct {

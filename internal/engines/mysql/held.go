@@ -12,7 +12,9 @@ import (
 
 // The test for a held key reads the stored messages, which a handler's transaction must not do. In an INSERT, the read
 // would lock a gap of the index until the handler returns, and no failed message could be stored meanwhile. A SELECT
-// would fix the handler's snapshot too early.
+// would fix the handler's snapshot too early. So this file offers two other ways:
+//   - ClaimUnlessHeld, on MariaDB only, tests the key and claims the event in one statement.
+//   - HeldQuery only tests keys, and is sent separately from the claim.
 
 var _ store.LockingClaimer = Engine{}
 
@@ -28,11 +30,16 @@ func isHeld(key string) string {
 		` LIMIT 1), false)`
 }
 
-// claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction,
-// and then replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A
-// held key fails like a duplicate. The server answers MIN from the index without making a plan, which halves the cost
-// of the test. For that, each MIN names the column that follows the compared columns in its index. Only whether the
-// result is NULL matters.
+// claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip:
+//
+//  1. It looks for messages that hold the key, while the transaction is still empty.
+//  2. ROLLBACK AND CHAIN replaces the transaction by a new transaction with the same isolation level, which has neither
+//     a snapshot nor locks.
+//  3. If the key is held, the statement fails like a duplicate. Otherwise it claims the event.
+//
+// The lookups use MIN, although only whether the result is NULL matters. The server answers MIN from the index without
+// making a plan, which halves the cost of the test. For that, each MIN names the column that follows the compared
+// columns in its index.
 const claimOneUnlessHeld = `BEGIN NOT ATOMIC
 		DECLARE inbox_unfinished, inbox_blocking BIGINT;
 		SELECT MIN(p.requeued) INTO inbox_unfinished ` + unfinishedOf + `?;

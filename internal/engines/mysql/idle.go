@@ -6,6 +6,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// The server can end a transaction that is idle for too long. These methods keep the transaction of a slow handler
+// alive; see [store.IdleLimiter].
+
 var _ store.IdleLimiter = Engine{}
 
 // Ping restarts wait_timeout and MariaDB's limits for idle transactions. The inbox sets none of these, but the user

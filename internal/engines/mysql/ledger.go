@@ -10,6 +10,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the claims. A claim records an event as processed at the start of its handler's transaction:
+//   - Claim and ClaimBatch insert the records of events that come straight from the broker.
+//   - ClaimLeased and ClaimOrphan update the records of unprocessed events, with and without a stored message.
+//
+// Every claim writes the transaction's stamp, a random number, to the column batch. It also adds a guard, which notices
+// when the server ends the transaction; see guard.go. Only sharded tables have the parts of a statement in [[...]].
+
 // A duplicate shows as an error, which undoes its statement and not the transaction. The number of affected rows would
 // not do: with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides
 // other errors.
@@ -23,7 +30,7 @@ const (
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now},
 			CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]]
 		FROM {events}`
-	// recorded is a locking read, so it sees current rows even at REPEATABLE READ.
+	// onRecordNow is a locking read, so it sees current rows even at REPEATABLE READ.
 	onRecordNow = onRecord + ` LOCK IN SHARE MODE`
 )
 
@@ -74,7 +81,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 }
 
 // insertEvents inserts the events that are not on record, and returns their keys. After a duplicate key, it looks the
-// known events up with find, and tries again without them.
+// known events up with findKnown, and tries again without them. The statement insert gets args, and then the events.
 func insertEvents(
 	ctx context.Context, tx *store.Tx, events []store.Event, findKnown, insert string, args ...any,
 ) (store.Keys, error) {

@@ -10,6 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements with which operators list events. Page and NewestUnfinished return only positions. A
+// position has three columns: a time, a number (usually the seq) and the key. A listing selects 0 for a column by which
+// it is not ordered. The other statements read the details for the keys of a page.
+
 // Page returns the positions of a listing that come after the given position. The comparisons are spelled out, because
 // MySQL uses no index to compare several columns at once.
 func (Engine) Page(

@@ -12,6 +12,22 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// This file follows a stored message, a row p of {payloads}, through its life:
+//
+//  1. StoreEvents records new events as unprocessed, and StoreMessages stores their messages. Unfinished finds the
+//     known events whose messages have to be stored again.
+//  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
+//     together with the columns owner and lease; a later fetch makes the token invalid.
+//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//
+// Three columns hold the state of a message:
+//
+//	due_at  owner  dead_at
+//	set     NULL   NULL     may be leased from due_at on
+//	set     set    NULL     leased until due_at
+//	NULL    NULL   NULL     waits behind another message of its ordering key; see order.go
+//	NULL    NULL   set      a dead letter
+
 const (
 	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 
@@ -97,6 +113,9 @@ func insertMessages(
 
 // storeMessages cuts the messages out of one binary argument, and takes the other columns from a list, whose rows are
 // in order. It needs CONVERT: with CAST, MariaDB would count the argument's characters instead of its bytes.
+//
+// A message is stored as leased if r.leased is set, and as a dead letter if r.refused has a reason. Any other message
+// is due after its delay, unless it has an ordering key and therefore waits for MakeDue.
 const storeMessages = `INSERT INTO {payloads}
 		("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before,
 		message[[, shard_key]])
@@ -123,7 +142,8 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 // RepairNumbering does nothing: AUTO_INCREMENT always continues above the existing rows.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
-// Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
+// Fetch leases up to limit due messages, starting at a cursor. It first locks and reads them, and then writes their
+// leases in one statement.
 func (e Engine) Fetch(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
 ) (queue.Fetched, error) {
@@ -327,7 +347,7 @@ func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.
 	return tx.Run(ctx, deleteMessages, keyList(keys))
 }
 
-// Release ends leases of messages that are not done.
+// Release ends the leases of messages that are not done, and applies each message's [queue.Outcome].
 func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	tokens := make([]store.Token, len(completions))
 	for i, c := range completions {

@@ -54,6 +54,7 @@ func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) 
 		consumer, record)
 }
 
+// paused cuts the prefix "pause " off the names of the rows that Pause has written.
 const paused = `SELECT SUBSTRING(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
 
 // Paused returns the paused consumers. The upkeep table that it reads is small.

@@ -12,8 +12,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file decides which message of an ordering key is due. A key's bound is a seq before which the key has only dead
-// letters and requeued messages. Package queue remembers the bounds, so that lookups can start there.
+// This file keeps the stored messages of an ordering key in order: at most one of them is due or leased, and the others
+// wait without a due_at. Requeued messages go first, and the others follow by seq, their position in the order of
+// storing. Package queue calls LockOrder, changes a key's messages, and then calls MakeDue to give the next message its
+// turn.
+//
+// A key's bound is a seq before which the key has only dead letters and requeued messages. Package queue remembers the
+// bounds, so that lookups can start there and skip the index entries of finished messages.
 
 // OrderingKeys returns the ordering keys of stored messages.
 func (Engine) OrderingKeys(
@@ -26,8 +31,8 @@ func (Engine) OrderingKeys(
 		keyList(keys))
 }
 
-// LockOrder uses row locks, because MySQL's named locks last for the session instead of the transaction. It returns
-// serverRun.
+// LockOrder takes numbered locks until the transaction ends. It uses row locks, because MySQL's named locks last for
+// the session. It returns the result of serverRun, which reveals a restart or a failover.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
 	if err := tx.Run(ctx, lockOrder, numberList(locks)); err != nil {
 		return "", err
@@ -146,7 +151,8 @@ func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, boun
 }
 
 const (
-	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
+	// headQuery finds one head. Its format arguments are the ordering key, whether the head is requeued, and a
+	// condition on seq. They are literals, because a correlated subquery would not start its index scan at the bound.
 	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.key, p.due_at IS NOT NULL,
 			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking)
 				WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
@@ -185,7 +191,8 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 }
 
 const (
-	never = `'9999-12-31 23:59:59'` // store.Never
+	// never is [store.Never] as an SQL value. A dead letter with this not_before blocks its ordering key.
+	never = `'9999-12-31 23:59:59'`
 
 	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never

@@ -7,10 +7,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file has the statements that record why messages fail, and that let operators resolve them.
+// This file has the statements with which operators resolve stored messages: they can requeue, discard, abandon or
+// replace a message, and forget an event.
 
-// Requeue makes dead letters and waiting retries due. It assigns dead_at last, because the other assignments read its
-// old value.
+// Requeue makes dead letters and waiting retries due, and resets the attempts of the dead letters. A message with an
+// ordering key becomes due here only if it already has its key's turn; otherwise it waits for MakeDue. A dead letter
+// with an ordering key is marked as requeued, which puts it before the key's other messages.
+//
+// MySQL assigns columns from left to right. So dead_at comes last, because the other assignments read its old value.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	const isDeadOrWaitsForRetry = `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
 			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`
@@ -25,7 +29,7 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.due_at IS NOT NULL THEN {now} END, p.dead_at = NULL`)
 }
 
-// Discard deletes the messages of dead letters.
+// Discard deletes the messages that became dead letters before the given time, and records their events as processed.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
 	return lockIdle(ctx, tx, `p.dead_at < `+timeArgument, keys, []any{int64(before)}, deleteMessages, recordFinished)
 }

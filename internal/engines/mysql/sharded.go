@@ -13,6 +13,8 @@ import (
 //   - A pinned transaction is bound to one shard, and runs the statements of [Engine].
 //   - A routed transaction has one event, and runs the statements in this file. They name the shard key, so that vtgate
 //     can plan them and find the shard.
+//
+// vtgate is the proxy of Vitess. A method that both kinds of transactions call tests isRouted.
 type Sharded struct {
 	Engine
 

@@ -61,6 +61,7 @@ func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) (
 	return columns, e.checkKeyType(ctx, tx, table)
 }
 
+// checkKeyType fails if the column shard_key is an integer although the keys are strings, or the other way round.
 func (e Sharded) checkKeyType(ctx context.Context, tx *store.Tx, table store.Table) error {
 	rows, err := tx.SQL.QueryContext(ctx, e.Fill(tx.Tables, `SELECT shard_key FROM `+table.String()+` LIMIT 0`))
 	if err != nil {

@@ -11,11 +11,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Stats counts three groups of messages in each queue: due; leased or waiting for a retry; dead or waiting for their
-// turn. Each count stops at the queue's share of the overall limit.
+// Stats counts unfinished messages and dead letters by consumer. Its statement has three levels:
 //
-// The consumer's name and the age come from the message that was stored first. A delayed message ages from the end of
-// its delay. The queues are found one after another, because DISTINCT may read the whole index.
+//  1. m reads three groups of messages in each queue: due; leased or waiting for a retry; dead or waiting for their
+//     turn. Each group stops just after the queue's share of the overall limit.
+//  2. c counts these messages by queue and state. Its column cut is true if a group has more messages than the share.
+//  3. The outer query adds the queues up by consumer. The consumer's name and the age come from the message that was
+//     stored first. A delayed message ages from the end of its delay.
 func (Engine) Stats(
 	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
 ) (counted []operator.ConsumerStats, err error) {
@@ -79,8 +81,9 @@ func listQueues(ctx context.Context, tx *store.Tx) (queues [][]byte, err error) 
 	}
 }
 
-// countable is the start of a subquery for Stats, which appends a test of due_at and a LIMIT. It reads a queue's
-// messages in index order, so that the LIMIT also limits the rows that are read.
+// messagesToCount is the start of a subquery for Stats, which appends a test of due_at and a LIMIT. It reads a queue's
+// messages in index order, so that the LIMIT also limits the rows that are read. The column ages is true for a message
+// whose age counts from its arrival, because it is neither dead nor delayed.
 const messagesToCount = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
 		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
@@ -116,8 +119,9 @@ func (Engine) Counts(
 	return counts, nil
 }
 
-// countSpan counts the events of one span by consumer. Keys below X'80' begin with a time in milliseconds (12
-// hexadecimal digits). The other events are counted by the time of their processing.
+// countSpan counts the events of one span by consumer. The first half counts the keys below X'80', which begin with a
+// time in milliseconds (12 hexadecimal digits). The second half counts the other events by the time of their
+// processing. Each half takes four arguments: the span's number, its start, its end and the limit.
 var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
 	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e
 	GROUP BY e.consumer

@@ -9,7 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Steps returns the saved results of an event's external calls (see [store.Step]), oldest first.
+// A step is a named value that is stored with an event, such as the result of an external call in inbox.Once. See
+// [store.Step].
+
+// Steps returns an event's steps, oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
 	return store.Rows(ctx, tx, store.ScanStep,
 		`SELECT s.step, s.result FROM {steps} AS s WHERE s.key = ? ORDER BY s.made_at`, key[:])

@@ -7,6 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// These methods describe how the server's transactions behave. Package session needs that to run a handler's own
+// transactions inside the inbox's transaction.
+
 // WeakestIsolation returns the lowest isolation level that a transaction can have.
 func (Engine) WeakestIsolation() sql.IsolationLevel { return sql.LevelReadUncommitted }
 

@@ -33,6 +33,7 @@ func (Engine) Redact(err error) error {
 	return err
 }
 
+// redactedError has the shortened text, and unwraps to the driver's error, so that its number can still be read.
 type redactedError struct {
 	error
 

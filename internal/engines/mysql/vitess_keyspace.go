@@ -13,8 +13,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// keyspace describes the Vitess keyspace (a logical database) that has the inbox's tables. vtgate, the proxy of Vitess,
-// answers the statements in this file without asking a shard.
+// keyspace describes the Vitess keyspace (a logical database) that has the inbox's tables. inspectKeyspace reads the
+// description, and check refuses a setup in which a claim and its effect could commit separately. vtgate, the proxy of
+// Vitess, answers the statements in this file without asking a shard.
 type keyspace struct {
 	name            string
 	target          string // the database in the DSN, such as "shop" or "shop@primary"
@@ -28,7 +29,8 @@ type keyspace struct {
 	firstShardFailed atomic.Bool // avoidReservation has failed on the keyspace's first shard
 }
 
-// keyspaceTTL is how long it takes to notice a change of the VSchema.
+// keyspaceTTL is how long a description is cached, and so how long it takes to notice a change of the VSchema, which is
+// Vitess's configuration of sharding.
 const keyspaceTTL = 5 * time.Second
 
 // The values of the argument hasShardKey.

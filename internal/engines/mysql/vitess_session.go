@@ -7,6 +7,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// On Vitess, a connection leads to vtgate, a proxy that keeps the session's state and forwards statements to the
+// shards. A tablet is the process in front of one shard's MySQL server. This file adapts a session to each transaction:
+//
+//  1. PrepareSession runs before the transaction begins. It refuses an unsafe setup, pins the session to a shard if
+//     necessary, and chooses the isolation level. It registers with tx.RestoreWith how to undo its changes.
+//  2. SetUpTx runs once the transaction has begun, and checks that vtgate has applied the level.
+//
+// In both methods, limits is nil for a handler's transaction.
+
 // PrepareSession acts only on Vitess. It refuses a sharded keyspace, and keeps the transaction's isolation level from
 // staying in the session.
 func (Engine) PrepareSession(
@@ -34,8 +43,8 @@ func (Sharded) PrepareSession(
 
 	switch {
 	case isRouted(tx):
-		// Only the inbox's own transactions have a shard key this early; a handler's transaction gets its key after it
-		// has begun. They only read, or save steps (see [store.Step]), and keep the session's isolation level, because
+		// This is one of the inbox's own transactions, because a handler's transaction gets its shard key only after it
+		// has begun. It only reads, or saves steps (see [store.Step]). It keeps the session's isolation level, because
 		// setting a level would need the keyspace's first shard.
 		return &sql.TxOptions{}, nil
 	case tx.Shard != "":
@@ -93,10 +102,12 @@ func (k *keyspace) prepareIsolation(
 	return opts, nil
 }
 
-// avoidReservation prepares a session for SET while it is pinned. If a session's first setting is made while it is
-// pinned, the tablet reserves a connection for it, and from then on every transaction on another shard counts as
-// spanning two shards. So the first setting is made unpinned. That needs the keyspace's first shard; while that shard
-// is down, the connection is used only once.
+// avoidReservation makes sure that a session's first setting is made before the session is pinned. Otherwise the tablet
+// would reserve a connection for the session, and from then on every transaction on another shard would count as
+// spanning two shards.
+//
+// An unpinned SET needs the keyspace's first shard. While that shard is down, the session gets no setting, and its
+// connection is used only once.
 func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 	var hasSettings sql.NullBool
 

@@ -9,9 +9,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and
-// other sessions prepare a SELECT on the first shard, which then joins the transaction. Hexadecimal literals need no
-// escaping.
+// inlineArguments replaces placeholders with literals, so that the driver does not prepare the statement. Preparing
+// causes two problems on Vitess. A session that is pinned to a shard cannot prepare statements such as LIMIT ?. Other
+// sessions prepare a SELECT on the first shard, which then joins the transaction.
+//
+// Strings and bytes become hexadecimal literals, which need no escaping.
 func inlineArguments(statement string, args []any) (string, error) {
 	parts := strings.Split(statement, "?")
 	if len(parts) != len(args)+1 {

@@ -10,6 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file protects the inbox's tables from other roles. Some hosts serve every table over HTTP, through default
+// privileges for PUBLIC or for the roles anon and authenticated. The statements here find and revoke such grants, and
+// manage row-level security. access_gaps.go checks the opposite: that the inbox's own role has enough access.
+
 var _ schema.AccessControl = Engine{}
 
 // EnableRowSecurity returns a statement that enables row-level security. It locks only the tables that need the change.

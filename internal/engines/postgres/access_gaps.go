@@ -33,10 +33,15 @@ var commands = []tableCommands{
 	{"migrations", "SELECT", ""},
 }
 
-// accessGaps finds the privileges and policies that the role lacks. Under row-level security, every command that is
-// required or granted needs a policy: without a policy, SELECT, UPDATE and DELETE succeed and find no rows. The query
-// does not evaluate a policy's expression, and only recognises the constant false. The column access is a
-// [schema.Access].
+// accessGaps finds the privileges and policies that the role lacks. It has three CTEs:
+//   - used has a row for each table and command, and says whether the command is required and whether it is granted.
+//   - secured has the rows of used that row-level security applies to. Every command that is required or granted then
+//     needs a policy: without a policy, SELECT, UPDATE and DELETE succeed and find no rows.
+//   - policies has the policies that apply to the role and these commands.
+//
+// The four branches of the UNION find a schema without USAGE, missing privileges, missing policies, and policies that
+// forbid a command. Each row is a [schema.AccessGap], and the column access is a [schema.Access]. The query does not
+// evaluate a policy's expression, and only recognises the constant false.
 const accessGaps = `WITH used AS MATERIALIZED (
 		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access,
 			strpos(t.required, u.command) > 0 AS required,

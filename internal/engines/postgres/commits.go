@@ -7,6 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A handler's own SQL can commit the transaction, and the claim with it. These methods let the inbox find out whether
+// that has happened; see [store.CommitDetector].
+
 var _ store.CommitDetector = Engine{}
 
 // EnsureStamp sets tx.Stamp to the transaction's id, so that IsClaimedBy can later tell whether a handler's own SQL has

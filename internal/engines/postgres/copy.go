@@ -10,6 +10,8 @@ func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	return c
 }
 
+// copying has the statements for each part. Read selects all rows. An INSERT consists of Write, one Row for each copied
+// row, and an element of Ends. Times are copied as microseconds since 1970, so that any engine can read them.
 var copying = map[operator.Part]operator.CopyStatements{
 	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},

@@ -10,6 +10,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has everything that the engine needs from lib/pq and pgx beyond database/sql. It uses reflection, so that
+// this package depends on neither driver. There are four such things:
+//   - the transaction's status, which the server sends with each answer (readStatus)
+//   - whether a result is open (IsBusy)
+//   - a way to end a running statement or a connection (Interrupter, HangUp)
+//   - pgx's batches, which send two statements in one round trip (sendWithSpare)
+//
+// If a driver lacks one of them, the engine works without it. CheckDriver reports a missing status or interrupter.
+
 const (
 	libPQ     = "github.com/lib/pq"
 	pgxStdlib = "github.com/jackc/pgx/v5/stdlib"
@@ -188,6 +197,7 @@ func hasBatchAPI(driverConn any) bool {
 // batchAPIs caches hasBatchAPI by the type of the driver's connection.
 var batchAPIs sync.Map
 
+// checkBatchAPI follows the calls in the comment of sendWithSpare, and checks the signature of each method.
 func checkBatchAPI(driverConn reflect.Type) bool {
 	// The first parameter is the receiver, except for the methods of an interface.
 	conn, ok := driverConn.MethodByName("Conn")

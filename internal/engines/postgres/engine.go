@@ -1,5 +1,8 @@
 // Package postgres keeps the inbox in PostgreSQL. It has all SQL that the inbox sends there.
 //
+// Statements name the tables by placeholders, and mostly give them the same aliases: l is an event's record in
+// {ledger}, p is a stored message in {payloads}, and o is a row of {outputs}.
+//
 // Queries on stored messages must not depend on the planner's statistics, so they use ANY or scalar subqueries instead
 // of joins and EXISTS. TestLookups counts the rows that they read.
 //

@@ -21,7 +21,8 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	return meanings[state[:2]]
 }
 
-// SQLSTATE codes, https://www.postgresql.org/docs/current/errcodes-appendix.html.
+// meanings maps SQLSTATE codes, and classes of codes, to their meanings. A code has precedence over its class. See
+// https://www.postgresql.org/docs/current/errcodes-appendix.html.
 var meanings = map[string]store.Meaning{
 	"40001": store.Conflict, // serialization_failure
 	"40P01": store.Conflict, // deadlock_detected

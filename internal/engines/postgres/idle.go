@@ -6,6 +6,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// The server can end a transaction that is idle for too long. These methods keep the transaction of a slow handler
+// alive; see [store.IdleLimiter].
+
 var _ store.IdleLimiter = Engine{}
 
 // Ping sends an empty statement. The Ping of lib/pq would break a running COPY, whereas its Query refuses to run then.

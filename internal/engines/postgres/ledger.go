@@ -11,15 +11,24 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the claims. A claim records an event as processed at the start of its handler's transaction:
+//   - Claim and ClaimBatch insert the records of events that come straight from the broker.
+//   - ClaimLeased and ClaimOrphan update the records of unprocessed events, with and without a stored message.
+//
+// To save round trips, the statements also change settings as a side effect. {limit_idle}, restoreLockWait and
+// restorePlanner do that, and evaluate to an empty text, which is appended to some other value. A batch's claim returns
+// one row with three columns: the claimed keys, the stamp and the new lock timeout; see runBatchClaim.
+
 const (
 	// claimOne is the one statement that a new event costs. If the row exists but is not committed yet, it waits; if it
 	// is committed, it does nothing, and no transaction id is assigned.
 	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 		VALUES ($1, $2, $3, $4, $5::text || {limit_idle}, $6, now()) ON CONFLICT (key) DO NOTHING`
 
-	// limitLockWait limits an INSERT's wait for locks to a second. After a timeout, the caller writes the events one by
-	// one, so that an event that is being processed elsewhere does not delay the rest. The INSERT selects from this
-	// CTE, so the limit is set before any row is written. restoreLockWait restores the previous limit.
+	// limitLockWait is a pair of CTEs that limits an INSERT's wait for locks to a second. After a timeout, the caller
+	// writes the events one by one, so that an event that is being processed elsewhere does not delay the rest. The
+	// INSERT selects from the CTE limited, so the limit is set before any row is written. restoreLockWait restores the
+	// previous limit.
 	limitLockWait = `before AS MATERIALIZED (
 			SELECT current_setting('lock_timeout') AS setting
 		), limited AS MATERIALIZED (
@@ -37,8 +46,8 @@ const (
 		)
 		SELECT {keys}, ` + claimStamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
 
-	// stamp is the transaction's id, or empty if the statement has claimed nothing. The rows that the transaction wrote
-	// have the id in xmin, cut to 32 bits.
+	// claimStamp is the stamp by which the transaction recognises its rows. It is the transaction's id, or empty if the
+	// statement has claimed nothing. The rows that the transaction wrote have the id in xmin, cut to 32 bits.
 	claimStamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
 )
 

@@ -9,6 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements with which operators list events. Page and NewestUnfinished return only positions. A
+// position has three columns: a time, a number (usually the seq) and the key. A listing selects 0 for a column by which
+// it is not ordered. The other statements read the details for the keys of a page.
+
 // Page returns the positions of a listing that come after the given position. ORDER BY qualifies its columns, because a
 // bare name would refer to the result column of that name.
 func (Engine) Page(
@@ -46,9 +50,11 @@ func (Engine) Page(
 	}
 }
 
-// unprocessed lists unprocessed events, except dead letters. It normally reads the index of unprocessed events, in
-// which all dead letters may come first. So with over 5,000 dead letters and at most 5,000 other messages, it finds
-// these messages in the indexes without dead letters, and sorts them.
+// unprocessed lists unprocessed events, except dead letters. It chooses between two ways, and the column sorts of the
+// CTE plan has the choice:
+//   - Normally it reads the ledger's index of unprocessed events, and skips the dead letters.
+//   - All dead letters may come first in that index. So with over 5,000 dead letters and at most 5,000 other messages,
+//     it finds these messages in the indexes without dead letters (the CTEs unfinished and found), and sorts them.
 var unprocessed = `WITH unfinished AS MATERIALIZED (
 		(SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq LIMIT 5001)
 		UNION ALL

@@ -7,10 +7,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A batch holds the locks of several events, so it must not wait long for another transaction's locks. Its claim sets a
+// lock timeout (setLockTimeout), and RunDeferred runs the deferred triggers before the commit.
+
 // setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It sets the
-// server's lock_timeout to the milliseconds in the column requested.lock_timeout of the claim's CTE, unless they are 0.
-// It sets at most half of deadlock_timeout (500 ms for each of its seconds), so that a batch normally gives way before
-// the server chooses another transaction as a deadlock's victim.
+// server's lock_timeout, and returns the new value. The claim has the wanted milliseconds in a CTE named requested; 0
+// changes nothing.
+//
+// The timeout is at most half of deadlock_timeout (500 ms for each of its seconds), so that a batch normally gives way
+// before the server chooses another transaction as a deadlock's victim.
 const setLockTimeout = `COALESCE((SELECT set_config('lock_timeout',
 		least(lock_timeout, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)
 	FROM requested WHERE lock_timeout > 0), '0')`

@@ -13,6 +13,22 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// This file follows a stored message, a row p of {payloads}, through its life:
+//
+//  1. StoreEvents records new events as unprocessed, and StoreMessages stores their messages. Unfinished finds the
+//     known events whose messages have to be stored again.
+//  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
+//     together with the columns owner and lease; a later fetch makes the token invalid.
+//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//
+// Three columns hold the state of a message:
+//
+//	due_at  owner  dead_at
+//	set     NULL   NULL     may be leased from due_at on
+//	set     set    NULL     leased until due_at
+//	NULL    NULL   NULL     waits behind another message of its ordering key; see order.go
+//	NULL    NULL   set      a dead letter
+
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	var keys, restored []byte
@@ -76,6 +92,11 @@ func (Engine) StoreMessages(
 	return store.Get[int64](ctx, tx, storeMessages, append(shared, args...)...)
 }
 
+// storeMessages takes the queue ($1), the lease's owner, number and duration ($2 to $4), the concatenated messages
+// ($5), and one array for each column of m.
+//
+// A message is stored as leased if m.leased is set, and as a dead letter if m.refused has a reason. Any other message
+// is due after its delay, unless it has an ordering key and therefore waits for MakeDue.
 const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
 	SELECT m.key, $1::uuid, NULLIF(m.ordering_key, 0),
@@ -143,12 +164,14 @@ func (Engine) Fetch(
 }
 
 const (
-	// fetch needs MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins at
+	// fetch takes the queue ($1), the lease's owner, number and duration ($2 to $4), the limit ($5), the cursor ($6,
+	// $7) and the time since the last outage ($8). Each row ends with the new cursor and the time.
+	//
+	// It needs MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins at
 	// clock_timestamp(), not at the start of the transaction: a worker that has stalled since then would rely on an
 	// expired lease.
 	//
-	// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. $8 is the
-	// time since that outage.
+	// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended.
 	fetch = `WITH due AS MATERIALIZED (
 			SELECT key, due_at, seq FROM {payloads} WHERE queue = $1 AND due_at <= now()
 			AND (due_at, seq) > (timestamptz 'epoch' + $6::bigint * interval '1 microsecond', $7::bigint)

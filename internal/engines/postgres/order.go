@@ -8,6 +8,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file keeps the stored messages of an ordering key in order: at most one of them is due or leased, and the others
+// wait without a due_at. Requeued messages go first, and the others follow by seq, their position in the order of
+// storing. Package queue calls LockOrder, changes a key's messages, and then calls MakeDue to give the next message its
+// turn.
+//
+// A key's bound is a seq before which the key has only dead letters and requeued messages. Package queue remembers the
+// bounds, so that lookups can start there and skip the index entries of finished messages.
+
 // OrderingKeys returns the ordering keys of stored messages.
 func (Engine) OrderingKeys(
 	ctx context.Context, tx *store.Tx, keys []identity.Key,
@@ -47,8 +55,11 @@ func (Engine) MakeDue(
 	}, makeDue, orderingKeyList(keys, bounds)...)
 }
 
-// makeDue takes ordering keys and their bounds. A key's bound is a seq before which the key has only dead letters and
-// requeued messages, so lookups start there. A key's active message is the message that is due or leased.
+// makeDue takes ordering keys and their bounds, and returns the keys with their new bounds. {bound} is the bound that a
+// message p yields. The statement has two parts:
+//   - looked finds each key's active message, which is the message that is due or leased.
+//   - made_due handles the keys that have no active message and are not blocked. It makes the first requeued message
+//     due, or else the first message from the bound on.
 var makeDue = `WITH looked AS MATERIALIZED (
 		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active
 		FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
@@ -102,7 +113,8 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 }
 
 const (
-	never = `'9999-12-31 23:59:59+00'` // store.Never
+	// never is [store.Never] as an SQL value. A dead letter with this not_before blocks its ordering key.
+	never = `'9999-12-31 23:59:59+00'`
 
 	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never

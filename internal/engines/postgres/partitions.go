@@ -10,6 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A partitioned ledger has one partition for each period. A key begins with its event's time, so a period is a range of
+// keys. The default partition has the events that belong to no period. This file describes the partitions; the files
+// partitions_*.go create and remove them. For placeholders such as {partition}, see fillPartitionSQL.
+
 // Partitions lists the ledger's partitions, and keeps other sessions from dropping partitions until the transaction
 // ends.
 func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, error) {
@@ -84,7 +88,8 @@ func (Engine) Describe(
 	return unprocessed, newest, err
 }
 
-// useBRIN makes other indexes too expensive. Without statistics, the planner would read all keys of a period.
+// useBRIN makes the planner choose a partition's BRIN index (see processedIndex), by making other indexes too
+// expensive. Without statistics, the planner would read all keys of a period.
 func useBRIN(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx,
 		`SELECT set_config('enable_bitmapscan', 'on', true), set_config('cpu_index_tuple_cost', '1000', true)`)

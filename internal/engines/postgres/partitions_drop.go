@@ -9,9 +9,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// EmptyPartition truncates a partition if all its events may be forgotten. It first adds the newest pages to the BRIN
-// index, which finds recently processed events. Otherwise only VACUUM would add them. Finally it deletes the events'
-// outputs, even if the partition was already empty.
+// An expired partition is removed in two steps. EmptyPartition truncates it, which locks only that partition.
+// DropPartition then drops the empty table, which briefly locks the whole ledger.
+
+// EmptyPartition truncates a partition if all its events have expired. It then deletes the events' outputs, even if the
+// partition was already empty.
 func (Engine) EmptyPartition(
 	ctx context.Context, run store.Run, p store.Partition, before store.Time,
 ) (emptied bool, err error) {
@@ -69,8 +71,8 @@ type removal struct {
 	statement string
 }
 
-// runIfDue runs a statement on a partition if isDue returns true. It calls isDue twice: first without locks, so that
-// nobody waits needlessly, and then under the locks, with a short timeout.
+// runIfDue runs a removal if it is due, and reports whether it has run. It calls isDue twice: first without locks, so
+// that nobody waits needlessly, and then under the locks, with a short timeout.
 func runIfDue(ctx context.Context, run store.Run, r store.Range, action removal) (due bool, err error) {
 	look := func(tx *store.Tx) (err error) {
 		due, err = action.isDue(tx)
@@ -98,7 +100,7 @@ func runIfDue(ctx context.Context, run store.Run, r store.Range, action removal)
 	return due && err == nil, err
 }
 
-// isForgettable reports whether all events of a partition were processed before the cutoff, and none has a stored
+// hasExpired reports whether all events of a partition were processed before the cutoff, and none has a stored
 // message or outputs that wait to be published. The age of the partition does not suffice: a backlog of old events that
 // was processed today must stay on record.
 func hasExpired(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
@@ -120,7 +122,7 @@ func hasExpired(ctx context.Context, tx *store.Tx, r store.Range, before store.T
 	return err == nil && !mustKeep, err
 }
 
-// deleteLeftOver deletes the outputs of events that are no longer on record. An event that was processed again
+// deleteOrphanedOutputs deletes the outputs of events that are no longer on record. An event that was processed again
 // meanwhile is on record, and keeps its new outputs. Each transaction deletes rows that are adjacent in the index, so
 // that whole pages become empty and can be reused. [Engine.PurgeSteps] deletes the remaining steps.
 func deleteOrphanedOutputs(ctx context.Context, run store.Run, r store.Range) error {

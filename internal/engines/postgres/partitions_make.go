@@ -11,14 +11,20 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// MakePartitions creates partitions in steps, with a transaction for each step. To attach a partition, PostgreSQL would
-// lock the default partition and scan it for events of the period. A constraint that excludes the period avoids the
-// scan (8 ms instead of a second for 10 million rows), and can be validated while consumers work. One constraint covers
-// all new partitions, so the default partition is read once.
+// MakePartitions creates partitions while consumers use the ledger. To attach a partition, PostgreSQL would lock the
+// default partition and scan it for events of the period. A constraint that excludes the period avoids the scan (8 ms
+// instead of a second for 10 million rows), and can be validated while consumers work. So there are these steps, each
+// in a transaction of its own:
+//
+//  1. Add the constraint to the default partition. One constraint covers all new partitions.
+//  2. Validate the constraint, which reads the default partition once.
+//  3. Create and attach a partition. This step is repeated for each range.
+//  4. Remove the constraint.
+//
+// nextStep derives each step from the catalog. So if the process dies, the next process continues.
 //
 // The constraint refuses every event of a period until the period's partition exists. So it is dropped after a failure,
-// even if ctx has ended. If that fails too, the error says how to drop it. If the process dies, the next process
-// continues.
+// even if ctx has ended. If that fails too, the error says how to drop it.
 func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []store.Range) (err error) {
 	var dropConstraint string // the statement for the error text; "" until a step has begun
 
@@ -51,8 +57,7 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 	return errors.Join(err, failed)
 }
 
-// step is one transaction of MakePartitions. The order is close (add the constraint), validate, attach (once per
-// partition) and open (drop the constraint).
+// step is one transaction of MakePartitions.
 type step struct {
 	kind       stepKind
 	partition  store.Range // the partition that attachPartition creates
@@ -224,7 +229,7 @@ func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (mis
 }
 
 const (
-	// openDefault lets the default partition accept all events again; see MakePartitions for the constraint.
+	// dropConstraintSQL lets the default partition accept all events again.
 	dropConstraintSQL = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
 	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
 	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))

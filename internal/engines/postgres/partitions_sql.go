@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The statements in this file are chosen for their locks:
+// This file has the timeouts and placeholders that all statements on partitions share. These statements are chosen for
+// their locks:
 //   - ATTACH PARTITION lets consumers use the ledger, but locks the default partition. It also scans that partition,
 //     unless a constraint proves that it has no rows of the period.
 //   - CREATE TABLE ... PARTITION OF, DETACH and DROP lock the whole ledger exclusively.
@@ -51,7 +52,10 @@ func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) er
 		fmt.Sprintf(limit, lock, statement))
 }
 
-// fillRange replaces the placeholders for a partition, and those for tables.
+// fillPartitionSQL replaces the placeholders for tables, and these placeholders:
+//   - {partition} is the partition of r, and {processed} is its BRIN index.
+//   - {from} and {to} are the ends of r.
+//   - {default} is the default partition.
 func fillPartitionSQL(t store.Tables, r store.Range, statement string) string {
 	return t.Fill(strings.NewReplacer(
 		"{partition}", t.Partition(r.Name).String(), "{default}", t.Default().String(),
@@ -60,7 +64,7 @@ func fillPartitionSQL(t store.Tables, r store.Range, statement string) string {
 	).Replace(statement))
 }
 
-// execOnRange runs statements after filling in the placeholders of a partition.
+// execPartitionSQL runs statements after filling in the placeholders of a partition.
 func execPartitionSQL(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
 	for _, statement := range statements {
 		if err := tx.Run(ctx, fillPartitionSQL(tx.Tables, r, statement)); err != nil {
@@ -71,7 +75,7 @@ func execPartitionSQL(ctx context.Context, tx *store.Tx, r store.Range, statemen
 	return nil
 }
 
-// askAboutRange runs a boolean query after filling in the placeholders of a partition.
+// askPartitionSQL runs a boolean query after filling in the placeholders of a partition.
 func askPartitionSQL(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
 	return store.Get[bool](ctx, tx, fillPartitionSQL(tx.Tables, r, question), args...)
 }

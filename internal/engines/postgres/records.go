@@ -9,6 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file reads the records of events, for example to find out why a claim has found an event on record. A
+// fingerprint is a checksum of the event's payload, and is 0 if it is unknown.
+
 // These statements avoid EXISTS, with which the planner would keep a generic plan that locks all partitions.
 const (
 	recordWithoutOutputs = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated +
@@ -48,14 +51,15 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return querySightings(ctx, tx, processed, keys)
 }
 
-// sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow
-// with many rows.
+// packSightings returns SQL that packs all events l into one value, because drivers are slow with many rows. Each event
+// has its key (16 bytes), its fingerprint (4) and the result of the condition (1).
 func packSightings(condition string) string {
 	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition +
 		`) IS TRUE), '')`
 }
 
-// findOnRecord runs a statement that returns sightings and isReplicated, and stores the latter in tx.Replicated.
+// querySightings runs a statement with two columns, packSightings and isReplicated. It unpacks the first, and stores
+// the second in tx.Replicated.
 func querySightings(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Sightings, error) {
 	const fingerprintAt, conditionAt, size = 16, 20, 21
 
@@ -76,8 +80,8 @@ func querySightings(ctx context.Context, tx *store.Tx, statement string, keys []
 	return found, err
 }
 
-// duplicates packs the key, the fingerprint, the size of the outputs and the outputs of all events into one value, as
-// sightings does.
+// duplicates packs the records of all processed events into one value, because drivers are slow with many rows. Each
+// record has the key (16 bytes), the fingerprint (4), the size of the outputs (4) and the outputs.
 const duplicates = `SELECT string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0))
 		|| COALESCE((SELECT int4send(length(o.messages)) || o.messages FROM {outputs} AS o WHERE o.key = l.key),
 			int4send(0)), '')

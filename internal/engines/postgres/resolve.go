@@ -7,9 +7,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file has the statements that record why messages fail, and that let operators resolve them.
+// This file has the statements with which operators resolve stored messages: they can requeue, discard, abandon or
+// replace a message, and forget an event.
 
-// Requeue makes dead letters and waiting retries due.
+// Requeue makes dead letters and waiting retries due, and resets the attempts of the dead letters. A message with an
+// ordering key becomes due here only if it already has its key's turn; otherwise it waits for MakeDue. A dead letter
+// with an ordering key is marked as requeued, which puts it before the key's other messages.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH requeued AS (
 			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL,
@@ -22,7 +25,7 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 		SELECT {keys} FROM requeued`, keyList(keys))
 }
 
-// Discard deletes the messages of dead letters.
+// Discard deletes the messages that became dead letters before the given time, and records their events as processed.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH old AS MATERIALIZED (
 			SELECT key FROM {payloads}

@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Stats counts unfinished messages and dead letters by consumer.
+// Stats counts unfinished messages and dead letters by consumer. It counts them by queue first, and then adds the
+// counts up in a second statement.
 func (Engine) Stats(
 	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
 ) (counted []operator.ConsumerStats, err error) {
@@ -25,10 +26,16 @@ func (Engine) Stats(
 	return store.Rows(ctx, tx, operator.ScanConsumer, statsByConsumer, counts, keys)
 }
 
-// stats finds the queues with an index, one after another, and counts four kinds of messages in each. Every count is
-// limited to the queue's share of the overall limit; joins, or counts without a limit, would read all messages. For
-// each kind it also looks up the message that was stored first, to get the consumer's name and the age. A delayed
-// message ages from the end of its delay.
+// stats counts the messages of each queue. It has three CTEs:
+//   - queues finds the queues with an index, one after another.
+//   - share is each queue's share of the overall limit ($1), but at least $2. Joins, or counts without a limit, would
+//     read all messages.
+//   - counts counts four kinds of messages in each queue, each up to the share: due; leased or waiting for a retry;
+//     waiting for their turn; dead. The CASE in the last two conditions is that of the index idle.
+//
+// For each kind, counts also has the key of the message that was stored first, from which statsByConsumer gets the
+// consumer's name and the age. A delayed message ages from the end of its delay. The result is one row: the counts as
+// JSON, and these keys.
 var stats = `WITH RECURSIVE queues (queue) AS (
 		SELECT '00000000-0000-0000-0000-000000000000'::uuid
 		UNION ALL

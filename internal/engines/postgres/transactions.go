@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// These methods describe how the server's transactions behave. Package session needs that to run a handler's own
+// transactions inside the inbox's transaction.
+
 // RevertsSession declares that a rollback undoes SET and CREATE TEMPORARY TABLE.
 func (Engine) RevertsSession() {}
 

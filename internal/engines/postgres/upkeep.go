@@ -9,6 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements of the background work; see [store.Upkeep]. One process at a time leads that work, and
+// records the result of each duty (periodic task) in the upkeep table. Retention takes two steps: the ScanExpired
+// methods find events that were processed before a cutoff, and Purge deletes them.
+
 // Clock returns the time at which the transaction began.
 func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 	return store.Get[store.Time](ctx, tx, clock)

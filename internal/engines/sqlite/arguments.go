@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// list encodes rows as a single argument: a JSON array of arrays.
+// list encodes rows as a single argument: a JSON array of arrays. A statement reads it with json_each(?1) AS r, and
+// names the columns of a row {0}, {1} and so on; see shorthands.
 func list[T any](rows []T, row func(T) []string) any {
 	values := make([][]string, len(rows))
 	for i, r := range rows {
@@ -41,5 +42,5 @@ func tokenList(tokens []store.Token) any {
 	})
 }
 
-// moment converts the second argument from microseconds since 1970 to the ledger's text format.
+// secondArgumentAsTime converts ?2 from microseconds since 1970 to the ledger's text format.
 const secondArgumentAsTime = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`

@@ -12,6 +12,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has what the engine knows about the two supported drivers. It needs two things from them: the code of an
+// error (resultCode), and a commit hook (refuseCommits). It finds both by reflection, so that this package depends on
+// neither driver. LacksCode and CheckDriver report a version of a driver that lacks them.
+
 const (
 	modernc = "modernc.org/sqlite"
 	mattn   = "github.com/mattn/go-sqlite3"
@@ -101,10 +105,14 @@ func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
 // commitGuard points to the mayCommit flag of a connection's latest transaction.
 type commitGuard = atomic.Pointer[atomic.Bool]
 
-// guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the
-// connection is closed, so each connection gets a single hook, which keeps the guard alive.
+// commitGuards maps connections of mattn/go-sqlite3 to their guards. That driver keeps every hook until the connection
+// is closed, so a hook per transaction would leak. Instead each connection gets a single hook, which reads the guard.
+//
+// Only the hook keeps its guard alive, because the map has weak pointers. Once the connection is closed, the guard is
+// collected, and a cleanup deletes its entry.
 var commitGuards sync.Map
 
+// guardOf returns a connection's guard. On first use, it creates the guard and registers the hook.
 func guardOf(driverConn any) *commitGuard {
 	if known, ok := commitGuards.Load(driverConn); ok {
 		if guard := known.(weak.Pointer[commitGuard]).Value(); guard != nil {

@@ -1,4 +1,8 @@
 // Package sqlite keeps the inbox in SQLite. It has all SQL that the inbox sends there.
+//
+// Statements name the tables by placeholders, and mostly give them the same aliases: l is an event's record in
+// {ledger}, p is a stored message in {payloads}, and o is a row of {outputs}. A list argument becomes a table r; see
+// shorthands.
 package sqlite
 
 import (

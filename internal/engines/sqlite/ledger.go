@@ -9,6 +9,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the claims. A claim records an event as processed at the start of its handler's transaction:
+//   - Claim and ClaimBatch insert the records of events that come straight from the broker.
+//   - ClaimLeased and ClaimOrphan update the records of unprocessed events, with and without a stored message.
+//
+// In the statements, {stamp} is the current time, and {0} to {4} are an event's values from eventColumns.
+
 const (
 	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
 		VALUES (?1, ?2, ?3, ?4, ?5, {stamp}) ON CONFLICT (key) DO NOTHING`

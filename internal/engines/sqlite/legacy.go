@@ -9,8 +9,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file converts tables of the legacy format; see [schema.Converter]. A key below 0x80 begins with a time in
-// milliseconds. The current format accepts only plausible times, from 2004 to 2109, whose keys begin with 0x01 to 0x03.
+// This file converts tables of the legacy format; see [schema.Converter]. Conversion changes the tables. LegacyEvents
+// and ChangeKeys then give some events new keys, and FenceLegacyKeys stops old processes from writing the former keys.
+//
+// The keys change for this reason: a key below 0x80 begins with a time in milliseconds. The current format accepts only
+// plausible times, from 2004 to 2109, whose keys begin with 0x01 to 0x03.
 
 var (
 	_ schema.Converter    = Engine{}

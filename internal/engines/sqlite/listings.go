@@ -8,6 +8,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements with which operators list events. Page and NewestUnfinished return only positions. A
+// position has three columns: a time, a number (usually the seq) and the key. A listing selects 0 for a column by which
+// it is not ordered. The other statements read the details for the keys of a page.
+
 // Page returns the positions of a listing that come after the given position.
 func (Engine) Page(
 	ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int,

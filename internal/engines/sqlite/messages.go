@@ -14,6 +14,22 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// This file follows a stored message, a row p of {payloads}, through its life:
+//
+//  1. StoreEvents records new events as unprocessed, and StoreMessages stores their messages. Unfinished finds the
+//     known events whose messages have to be stored again.
+//  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
+//     together with the columns owner and lease; a later fetch makes the token invalid.
+//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//
+// Three columns hold the state of a message:
+//
+//	due_at  owner  dead_at
+//	set     NULL   NULL     may be leased from due_at on
+//	set     set    NULL     leased until due_at
+//	NULL    NULL   NULL     waits behind another message of its ordering key; see order.go
+//	NULL    NULL   set      a dead letter
+
 const (
 	// Without WHERE true, SQLite would parse the ON of ON CONFLICT as part of a join.
 	storeEvents = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type)
@@ -60,6 +76,12 @@ func (Engine) StoreMessages(
 	return 0, tx.Run(ctx, storeMessages, rows, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
 }
 
+// storeMessages takes a list (?1), the queue (?2), the lease's owner, number and duration (?3 to ?5), and the
+// concatenated messages (?6). A row of the list has a message's key {0}, ordering key {1}, whether it is leased {2},
+// its delay {3}, the reason if it is refused {4}, and its start {5} and size {6} in ?6.
+//
+// A refused message is stored as a dead letter. Any other message that is not leased is due after its delay, unless it
+// has an ordering key and therefore waits for MakeDue.
 const storeMessages = `INSERT INTO {payloads}
 		(key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
 	SELECT unhex({0}), ?2, NULLIF(CAST({1} AS INTEGER), 0),
@@ -99,8 +121,8 @@ func (Engine) Fetch(
 	return f, err
 }
 
-// A fetch counts as an attempt, unless it takes over a lease that expired before the last outage ended. ?6 is the time
-// since that outage.
+// fetch takes the queue (?1), the lease's owner, number and duration (?2 to ?4), the limit (?5) and the time since the
+// last outage (?6). A fetch counts as an attempt, unless it takes over a lease that expired before that outage ended.
 const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
 		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
 		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
@@ -195,6 +217,8 @@ func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Com
 	}))
 }
 
+// In these statements, a row of the list has a lease token {0} to {2}, the outcome {3}, the delay {4} and the error
+// {5}.
 const (
 	outcome = `CASE WHEN {3} = 'undeliverable' THEN 'dead'
 		WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`

@@ -8,6 +8,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file keeps the stored messages of an ordering key in order: at most one of them is due or leased, and the others
+// wait without a due_at. Requeued messages go first, and the others follow by seq, their position in the order of
+// storing. Package queue calls LockOrder, changes a key's messages, and then calls MakeDue to give the next message its
+// turn.
+
 // OrderingKeys returns the ordering keys of stored messages.
 func (Engine) OrderingKeys(
 	ctx context.Context, tx *store.Tx, keys []identity.Key,
@@ -27,6 +32,7 @@ func (Engine) MakeDue(
 	return nil, tx.Run(ctx, makeDue, orderingKeyList(keys))
 }
 
+// makeDue takes a list of ordering keys; {0} is the key in a row r of that list.
 const makeDue = `UPDATE {payloads} SET due_at = max({now}, COALESCE(not_before, 0)) WHERE key IN (
 		SELECT (SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND p.dead_at IS NULL
 			ORDER BY p.requeued DESC, p.seq LIMIT 1)
@@ -56,7 +62,8 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 }
 
 const (
-	never = `253402300799000` // store.Never
+	// never is [store.Never] as an SQL value. A dead letter with this not_before blocks its ordering key.
+	never = `253402300799000`
 
 	// isBlocking is true for a dead letter p that blocks its ordering key.
 	isBlocking = `p.not_before = ` + never

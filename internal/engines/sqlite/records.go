@@ -7,6 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file reads the records of events, for example to find out why a claim has found an event on record. A
+// fingerprint is a checksum of the event's payload, and is 0 if it is unknown.
+
 const (
 	recordWithoutOutputs = `SELECT processed_at IS NOT NULL, ` + fingerprint +
 		`, NULL FROM {ledger} AS l WHERE key = ?1`

@@ -7,9 +7,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file has the statements that record why messages fail, and that let operators resolve them.
+// This file has the statements with which operators resolve stored messages: they can requeue, discard, abandon or
+// replace a message, and forget an event.
 
-// Requeue makes dead letters and waiting retries due.
+// Requeue makes dead letters and waiting retries due, and resets the attempts of the dead letters. A message with an
+// ordering key becomes due here only if it already has its key's turn; otherwise it waits for MakeDue. A dead letter
+// with an ordering key is marked as requeued, which puts it before the key's other messages.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx,
 		`UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL,
@@ -20,7 +23,7 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > {now}) RETURNING key`, keyList(keys))
 }
 
-// Discard deletes the messages of dead letters.
+// Discard deletes the messages that became dead letters before the given time, and records their events as processed.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
 	gone, err := tx.Keys(ctx, `DELETE FROM {payloads} WHERE key {in_list} AND dead_at < ?2 / 1000 RETURNING key`,
 		keyList(keys), int64(before))

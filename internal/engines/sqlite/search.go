@@ -9,6 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the statements with which operators search, either for an event's id or for a text in stored data. A
+// search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
+// key), its last error, the number of bytes read, and whether the row has the text.
+
 // Search finds events by id. It reads all rows between the two keys.
 func (Engine) Search(
 	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
