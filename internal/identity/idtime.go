@@ -19,7 +19,7 @@ func TimeOf(id string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// anyTimeOf is like TimeOf, but omits the plausibility checks.
+// anyTimeOf is like TimeOf, but also accepts an implausible time, and a number that resembles a ULID.
 func anyTimeOf(id string) (time.Time, bool) {
 	switch {
 	case len(id) == 36 && id[14] == '7': // id[14] is a UUID's version
@@ -47,6 +47,7 @@ const (
 
 func isPlausible(ms int64) bool { return ms >= firstMillisecond && ms < endMillisecond }
 
+// timeOfBits48 reads 6 bytes as big-endian Unix milliseconds.
 func timeOfBits48(b []byte) time.Time {
 	ms := uint64(binary.BigEndian.Uint16(b[0:2]))<<32 | uint64(binary.BigEndian.Uint32(b[2:6]))
 

@@ -12,7 +12,13 @@ import (
 	"github.com/google/uuid"
 )
 
-// Key is the primary key of an event.
+// Key is the primary key of an event. It has one of two forms, in which the hash is that of the event's consumer,
+// source and id:
+//
+//	timed:   6 bytes of Unix milliseconds, then 10 bytes of the hash
+//	untimed: 16 bytes of the hash, with the top bit set
+//
+// So timed keys sort by time, and come before all untimed keys.
 type Key [16]byte
 
 // KeyOf returns the key of an event. inbox.KeyOf documents the algorithm, which must never change.
@@ -80,7 +86,7 @@ var LastKey = Key{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x
 func KeyRange(id string) (lowest, highest Key) {
 	highest = LastKey
 
-	if key := KeyOf(Event{ID: id}); key.hasTime() {
+	if key := KeyOf(Event{ID: id}); key.hasTime() { // all keys of this id begin with the same 6 bytes
 		copy(lowest[:6], key[:6])
 		copy(highest[:6], key[:6])
 	}

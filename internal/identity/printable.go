@@ -17,6 +17,8 @@ const (
 // UTF-8, with unprintable characters escaped as in a Go string. Use it for display only, never to compare ids.
 func Printable(s string) string { return printableUpTo(s, MaxPrintable) }
 
+// printableUpTo escapes s unless it is plain. If the result is longer than limit bytes, it is cut and ends with an
+// ellipsis.
 func printableUpTo(s string, limit int) string {
 	if len(s) <= limit && isPlain(s) {
 		return s

@@ -66,6 +66,7 @@ func Field(body []byte, path ...string) string {
 	return parseObject(body).text(path[len(path)-1])
 }
 
+// object is a JSON object whose members are not parsed yet.
 type object map[string]json.RawMessage
 
 // parseObject returns nil unless body is one JSON object within the limits.

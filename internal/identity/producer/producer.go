@@ -19,8 +19,13 @@ type Match struct {
 	ID, Source, Type string
 }
 
-// Find returns the normalised id of the first format that a message matches. The order is: the header event_id in
-// exactly this spelling, CloudEvents headers, headerFormats, the body, and the header MessageId.
+// Find returns the normalised id of the first format that a message matches. The order is:
+//
+//  1. the header event_id, in exactly this spelling
+//  2. the headers of CloudEvents
+//  3. the headers in headerFormats
+//  4. a JSON envelope in the body
+//  5. the header MessageId
 func Find(metadata map[string]string, body []byte) Match {
 	headers := foldHeaders(metadata)
 
@@ -60,6 +65,7 @@ var headerFormats = []struct{ format, id, companion string }{
 	{format: "GitHub", id: "xgithubdelivery"},
 }
 
+// findInHeaders tries the first three formats of [Find]. headers is indexed by folded names; see [FoldName].
 func findInHeaders(headers map[string]header) Match {
 	m := Match{
 		Format: "CloudEvents", ID: cloudEventsHeader(headers, "id"),
@@ -88,8 +94,9 @@ func findInHeaders(headers map[string]header) Match {
 	return m
 }
 
-// cloudEventsHeader returns an attribute in binary mode. Only the bindings with the prefix "ce-", HTTP and NATS,
-// percent-encode values.
+// cloudEventsHeader returns an attribute of a CloudEvent in binary mode, in which the attributes are headers. It
+// decodes the value only if the header has the prefix "ce-", because only these bindings, HTTP and NATS, percent-encode
+// values.
 func cloudEventsHeader(headers map[string]header, attribute string) string {
 	for _, prefix := range []string{"ce", "cloudevents", "cloudevents:"} {
 		h, ok := headers[prefix+attribute]
