@@ -97,9 +97,11 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return err
 	}
 
-	return onShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
+	requeue := func(ctx context.Context, shard *store.DB) error {
 		_, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err
-	})
+	}
+
+	return onShard(s.life.receiving, s.life.messages, s.host.DB, keys, requeue)
 }

@@ -67,13 +67,13 @@ var (
 
 	// harmlessCalls are the keywords and built-in functions that commonly precede a parenthesis. Advancing a
 	// sequence counts as harmless, because no rollback undoes it.
-	harmlessCalls = strings.Fields(`all and any array as between by case distinct else except exists filter from having in
-		intersect join lateral materialized not on or over select then union using values when where
+	harmlessCalls = strings.Fields(`all and any array as between by case distinct else except exists filter from
+		having in intersect join lateral materialized not on or over select then union using values when where
 		clock_timestamp currval gen_random_uuid lastval nextval rand random uuid_generate_v4 uuid_short uuidv4 uuidv7
 		abs array_agg avg cast ceil char_length coalesce concat connection_id count current_setting date date_format
-		date_trunc datetime decimal extract floor greatest group_concat if ifnull json_agg json_build_object json_extract
-		jsonb_agg jsonb_build_object least length lower max min now nullif numeric pg_backend_pid rank round row_number
-		strftime string_agg substr substring sum to_char trim unnest upper varchar version
-		bin_to_uuid concat_ws current_timestamp database date_add date_sub from_unixtime hex index json_contains json_object
-		json_unquote last_insert_id unhex unix_timestamp utc_timestamp uuid uuid_to_bin value`)
+		date_trunc datetime decimal extract floor greatest group_concat if ifnull json_agg json_build_object
+		json_extract jsonb_agg jsonb_build_object least length lower max min now nullif numeric pg_backend_pid rank
+		round row_number strftime string_agg substr substring sum to_char trim unnest upper varchar version
+		bin_to_uuid concat_ws current_timestamp database date_add date_sub from_unixtime hex index json_contains
+		json_object json_unquote last_insert_id unhex unix_timestamp utc_timestamp uuid uuid_to_bin value`)
 )
