@@ -105,6 +105,16 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 	h := Health{Stats: stats, Processes: processes}
 	available := snapshot.Availability()
 
+	for _, name := range consumersToJudge(stats, available) {
+		h.Consumers = append(h.Consumers, h.judge(name, available[name], snapshot.Now(), tolerance))
+	}
+
+	return h, nil
+}
+
+// consumersToJudge returns the sorted names of the consumers that are paused, that the heartbeats know, or that have
+// unfinished work.
+func consumersToJudge(stats Stats, available map[string]heartbeat.Availability) []string {
 	names := slices.AppendSeq(slices.Clone(stats.Paused), maps.Keys(available))
 	for _, s := range stats.Consumers {
 		names = append(names, s.Consumer)
@@ -114,23 +124,29 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 		names = append(names, u.Consumer)
 	}
 
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		h.Consumers = append(h.Consumers, h.judge(name, available[name], snapshot.Now(), tolerance))
-	}
-
-	return h, nil
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
+// defaultTolerance is the tolerance that selects the defaults, see [Inbox.Health].
+const defaultTolerance time.Duration = 0
+
 // judge decides a consumer's state and alarm. The command line, the console and the metrics only show its verdict.
+// a is what the heartbeats say about the consumer's processes.
+//
+// The verdict takes four steps, and each step may replace the state that an earlier step has set:
+//
+//  1. stateOfProcesses: is a process ready for the consumer?
+//  2. judgeAbsence: if none is ready, does a mark excuse that, and has it lasted long enough for an alarm?
+//  3. judgeStalls: do the consumer's events make progress?
+//  4. judgePause: has an operator paused the consumer?
+//
+// For example, a consumer with a ready process is healthy after step 1. If its oldest stored event has waited for 12
+// minutes, step 3 makes it "behind", with an alarm. If it is also paused, step 4 makes it "paused", and the alarm
+// remains.
 func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tolerance time.Duration) ConsumerHealth {
-	live := slices.Concat(a.Ready, a.Unready)
-	// A process obeys a pause if it has a subscription of the inbox, and ignores it under the middleware alone. A
-	// process that is only assumed to run the consumer counts as ignoring it only if no process obeys.
-	obeyed := slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
-	ignored := slices.ContainsFunc(live, func(r heartbeat.Run) bool {
-		return !r.State.Subscribed && !r.State.Unsubscribed && (!r.Assumed || !obeyed)
-	})
+	obeyed, ignored := reactionsToPause(a)
 	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
+
 	c := ConsumerHealth{
 		Consumer:     name,
 		Ready:        len(a.Ready),
@@ -139,68 +155,16 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 		Mark:         ConsumerMark(a.Mark.Kind),
 		Marked:       Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
 	}
-
-	switch {
-	case a.Since == 0:
-		c.State = HealthUnknown
-		c.Cause = "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
-	case a.Restarts > 0:
-		c.State = HealthRestarting
-		c.Cause = fmt.Sprintf("%d processes in a row have ended soon after their start, and reported no success; "+
-			"a message may kill them, or they exit without closing a router that has Inbox.Plugin", a.Restarts)
-	case len(a.Ready) > 0:
-		c.State = HealthOK
-		c.Cause = describeDoubts(a, now)
-	case len(a.Unready) > 0:
-		c.State = HealthUnready
-		c.Cause = a.Unready[0].Name() + " cannot receive its messages: " + a.Unready[0].State.NotReady()
-	case len(a.Ended) == 0:
-		c.State = HealthDown
-		c.Cause = "no process runs it"
-	case a.Ended[0].Stopped:
-		c.State = HealthDown
-		c.Cause = "no process runs it; " + a.Ended[0].Name() + " has stopped"
-	default:
-		c.State = HealthDown
-		c.Cause = "no process runs it; " + a.Ended[0].Name() + " has exited, is frozen, or cannot write to the database"
-	}
+	c.State, c.Cause = stateOfProcesses(a, now)
 
 	if c.State != HealthOK && c.State != HealthUnknown {
-		c.For = max(now.Sub(a.Since.Time()), time.Microsecond) // never 0, which would mean healthy or unknown
-		switch {
-		case c.Mark == MarkRetired:
-			c.State = HealthRetired
-		case c.Mark == MarkScalesToZero && c.State == HealthDown:
-			c.State = HealthIdle
-		default:
-			c.Alarm = c.For > tolerance
-		}
+		c.judgeAbsence(now.Sub(a.Since.Time()), tolerance)
 	}
 
-	// A stall replaces the state if it is the first to raise an alarm, or if it has lasted longer than normal and
-	// nothing else, such as a missing process, explains the problem.
-	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
+	c.judgeStalls(h.stallsOf(name, a, now, isPaused), tolerance)
 
-	for _, s := range h.stallsOf(name, a, now, isPaused) {
-		isFirstExplanation := !isExplained && s.isAlarm(0)
-		if !c.Alarm && (s.isAlarm(tolerance) || isFirstExplanation) {
-			c.State = s.state
-			c.Cause = "it " + s.cause
-			c.EventID = s.eventID
-			c.For = s.lasted
-			c.Alarm = s.isAlarm(tolerance)
-			isExplained = true
-		}
-	}
-
-	if isPaused && c.State == HealthBehind {
-		c.State = HealthPaused
-	} else if isPaused && c.For == 0 {
-		c.State = HealthPaused
-		c.Cause = "an operator has paused it"
-		if !h.Stats.Pauses[name].At.IsZero() {
-			c.For = now.Sub(h.Stats.Pauses[name].At)
-		}
+	if isPaused {
+		c.judgePause(h.Stats.Pauses[name].At, now)
 	}
 
 	if c.For > 0 {
@@ -210,19 +174,119 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	return c
 }
 
+// reactionsToPause reports whether some live process of a consumer would obey a pause, and whether some would ignore
+// it. A process obeys if it has a subscription of the inbox, and ignores a pause under the middleware alone.
+func reactionsToPause(a heartbeat.Availability) (obeyed, ignored bool) {
+	live := slices.Concat(a.Ready, a.Unready)
+
+	obeyed = slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
+	ignored = slices.ContainsFunc(live, func(r heartbeat.Run) bool {
+		if r.Assumed && obeyed { // the process is only assumed to run the consumer, and another is known to obey
+			return false
+		}
+
+		return !r.State.Subscribed && !r.State.Unsubscribed
+	})
+
+	return obeyed, ignored
+}
+
+// stateOfProcesses judges only whether a process is ready for a consumer.
+func stateOfProcesses(a heartbeat.Availability, now time.Time) (state HealthState, cause string) {
+	neverReported := a.Since == 0
+
+	switch {
+	case neverReported:
+		return HealthUnknown, "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
+	case a.Restarts > 0:
+		return HealthRestarting, fmt.Sprintf(
+			"%d processes in a row have ended soon after their start, and reported no success; "+
+				"a message may kill them, or they exit without closing a router that has Inbox.Plugin", a.Restarts)
+	case len(a.Ready) > 0:
+		return HealthOK, describeDoubts(a, now)
+	case len(a.Unready) > 0:
+		return HealthUnready, a.Unready[0].Name() + " cannot receive its messages: " + a.Unready[0].State.NotReady()
+	case len(a.Ended) == 0:
+		return HealthDown, "no process runs it"
+	case a.Ended[0].Stopped:
+		return HealthDown, "no process runs it; " + a.Ended[0].Name() + " has stopped"
+	default:
+		return HealthDown,
+			"no process runs it; " + a.Ended[0].Name() + " has exited, is frozen, or cannot write to the database"
+	}
+}
+
 // describeDoubts says what the heartbeats of a healthy consumer do not prove.
 func describeDoubts(a heartbeat.Availability, now time.Time) string {
+	isConfirmed := slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed })
+	brokerIsChecked := slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" })
+
 	switch last := max(a.LastSuccess, a.LastFailure); {
-	case !slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed }):
+	case !isConfirmed:
 		return "unconfirmed: " + a.Ready[0].Name() +
 			" is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
-	case slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" }):
+	case brokerIsChecked:
 		return ""
 	case last == 0:
 		return "no new message since its start; the connection to the broker is not checked"
 	default:
 		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked",
 			now.Sub(last.Time()).Round(time.Second))
+	}
+}
+
+// judgeAbsence judges a consumer that has been without a ready process for the given time.
+func (c *ConsumerHealth) judgeAbsence(lasted, tolerance time.Duration) {
+	c.For = max(lasted, time.Microsecond) // never 0, which would mean healthy or unknown
+
+	switch {
+	case c.Mark == MarkRetired:
+		c.State = HealthRetired
+	case c.Mark == MarkScalesToZero && c.State == HealthDown:
+		c.State = HealthIdle
+	default:
+		c.Alarm = c.For > tolerance
+	}
+}
+
+// judgeStalls lets a stall replace the state. The first alarm is final, whether a missing process or a stall has raised
+// it. Short of an alarm, the first stall that has lasted longer than normal is shown, unless a missing process already
+// explains the problem.
+func (c *ConsumerHealth) judgeStalls(stalls []stall, tolerance time.Duration) {
+	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
+
+	for _, s := range stalls {
+		if c.Alarm {
+			return
+		}
+
+		isFirstExplanation := !isExplained && s.isAbnormal()
+		if s.isAlarm(tolerance) || isFirstExplanation {
+			c.State = s.state
+			c.Cause = "it " + s.cause
+			c.EventID = s.eventID
+			c.For = s.lasted
+			c.Alarm = s.isAlarm(tolerance)
+			isExplained = true
+		}
+	}
+}
+
+// judgePause shows a paused consumer as paused, unless it has a problem other than a backlog. pausedAt is zero if an
+// earlier version of the library has paused the consumer.
+func (c *ConsumerHealth) judgePause(pausedAt, now time.Time) {
+	hasProblem := c.For != 0
+
+	switch {
+	case c.State == HealthBehind: // the backlog keeps its cause, its duration and its alarm
+		c.State = HealthPaused
+	case !hasProblem:
+		c.State = HealthPaused
+		c.Cause = "an operator has paused it"
+
+		if !pausedAt.IsZero() {
+			c.For = now.Sub(pausedAt)
+		}
 	}
 }
 
@@ -238,10 +302,25 @@ type stall struct {
 	normal  time.Duration // how long this may last in a working consumer
 }
 
+func (s stall) isAbnormal() bool { return s.lasted > s.normal }
+
 func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(tolerance, s.normal) }
 
 // stallsOf returns a consumer's stalls. Processes' stalls come before the backlog, because they name its cause.
-func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) (stalls []stall) {
+func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) []stall {
+	stalls := h.processStalls(consumer, a)
+	if !isPaused { // a paused consumer cannot end its failures with a success
+		stalls = append(stalls, lastingFailures(a, now)...)
+	}
+
+	return append(stalls, h.backlogStalls(consumer)...)
+}
+
+// processStalls returns the stalls that the live processes report for a consumer.
+func (h Health) processStalls(consumer string, a heartbeat.Availability) (stalls []stall) {
+	stored := h.storedOf(consumer)
+	othersWait := stored.Received+stored.Leased+stored.Waiting > 1 // perhaps behind a failing event's ordering key
+
 	for _, p := range h.Processes {
 		i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer })
 		if i < 0 || p.State != ProcessAlive {
@@ -249,56 +328,23 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		}
 
 		c := p.Consumers[i]
-		stored := h.storedOf(consumer)
-		othersWait := stored.Received+stored.Leased+stored.Waiting > 1 // perhaps behind the failing event's key
-		isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
 
-		if slices.ContainsFunc(a.Ready, isRetrying) && !othersWait {
-			c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
+		// The retries of the only stored event are no stall. That event shows as a backlog, or as a dead letter.
+		retriesOneEvent := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
+		if slices.ContainsFunc(a.Ready, retriesOneEvent) && !othersWait {
+			c.FailingFor = 0
 		}
 
-		isStored := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.LongestStored }
-
-		// Storing is meant for slow handlers, whereas any other attempt keeps the broker waiting.
+		// An attempt at a stored message may take longer, because storing is meant for slow handlers. Any other attempt
+		// keeps the broker waiting.
 		normalAttempt := heartbeat.NormalAttempt
-		if slices.ContainsFunc(a.Ready, isStored) {
+
+		longestIsStored := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.LongestStored }
+		if slices.ContainsFunc(a.Ready, longestIsStored) {
 			normalAttempt = normalWait
 		}
 
 		stalls = append(stalls, p.stalls(c, normalAttempt)...)
-	}
-
-	// A consumer that has stopped failing may only have lost its broker, so failures that have lasted for a minute
-	// count until any process succeeds. A paused consumer is exempt, because it cannot succeed.
-	for _, r := range a.Ready {
-		if r.State.IsRetryingOneEvent() && !a.RetriesSeveralEvents() {
-			continue
-		}
-
-		since := max(r.State.FirstFailure, a.LastSuccess).Time()
-		failedSinceSuccess := r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess
-		isLasting := a.LastFailure.Time().Sub(since) > time.Minute
-		if !isPaused && failedSinceSuccess && isLasting {
-			cause := fmt.Sprintf("has failed every attempt, most recently %s ago",
-				now.Sub(a.LastFailure.Time()).Round(time.Second))
-			stalls = append(stalls, stall{HealthFailing, cause, "", now.Sub(since), time.Minute})
-		}
-	}
-
-	for _, c := range h.Stats.Consumers {
-		if age := c.OldestUnprocessed; c.Consumer == consumer {
-			cause := fmt.Sprintf("has an unprocessed event that has waited for %s", age.Round(time.Second))
-			stalls = append(stalls, stall{HealthBehind, cause, "", age, normalWait})
-		}
-	}
-
-	for _, u := range h.Stats.Unpublished {
-		if age := u.Oldest; u.Consumer == consumer {
-			cause := fmt.Sprintf(
-				"has messages that have waited for %s to be published; check its broker and its Inbox.Plugin",
-				age.Round(time.Second))
-			stalls = append(stalls, stall{HealthBehind, cause, "", age, normalWait})
-		}
 	}
 
 	return stalls
@@ -306,27 +352,93 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 
 // stalls returns a consumer's longest attempt and its current failures, however short they are.
 func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall {
-	cause := fmt.Sprintf("has been handling event %q for %s in %s",
-		c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name())
-	stalls := []stall{{HealthStalled, cause, c.LongestEventID, c.LongestAttempt, normalAttempt}}
+	stalls := []stall{{
+		state: HealthStalled,
+		cause: fmt.Sprintf("has been handling event %q for %s in %s",
+			c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name()),
+		eventID: c.LongestEventID,
+		lasted:  c.LongestAttempt,
+		normal:  normalAttempt,
+	}}
 
 	if c.StuckError != "" {
-		cause = fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError)
-		// The duration is at least 1 ns, so that a stuck message exceeds its normal duration of 0 at once.
-		stalls = append(stalls, stall{HealthStalled, cause, c.StuckEventID, max(c.StuckFor, 1), 0})
+		stalls = append(stalls, stall{
+			state:   HealthStalled,
+			cause:   fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError),
+			eventID: c.StuckEventID,
+			lasted:  max(c.StuckFor, time.Nanosecond), // so that a stuck message exceeds the normal duration at once
+			normal:  0,
+		})
 	}
 
 	i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected })
 	if i >= 0 {
 		e := p.Failing[i]
-		cause = fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s",
-			e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError)
-		stalls = append(stalls, stall{HealthFailing, cause, e.EventID, e.FailingFor, time.Minute})
+		stalls = append(stalls, stall{
+			state: HealthFailing,
+			cause: fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s",
+				e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError),
+			eventID: e.EventID,
+			lasted:  e.FailingFor,
+			normal:  time.Minute,
+		})
 	}
 
-	if p.LastHeartbeat.Sub(c.LastFailure) <= time.Minute {
-		cause = fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name())
-		stalls = append(stalls, stall{HealthFailing, cause, "", c.FailingFor, time.Minute})
+	failedRecently := p.LastHeartbeat.Sub(c.LastFailure) <= time.Minute
+	if failedRecently {
+		stalls = append(stalls, stall{
+			state:  HealthFailing,
+			cause:  fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name()),
+			lasted: c.FailingFor,
+			normal: time.Minute,
+		})
+	}
+
+	return stalls
+}
+
+// lastingFailures returns a stall for each ready process whose failures began more than a minute before the consumer's
+// last failure, without a success in any process since. The stall remains when the failures stop, because the consumer
+// may only have lost its broker. Only a success ends it.
+func lastingFailures(a heartbeat.Availability, now time.Time) (stalls []stall) {
+	for _, r := range a.Ready {
+		oneEventFails := r.State.IsRetryingOneEvent() && !a.RetriesSeveralEvents()
+		if oneEventFails {
+			continue
+		}
+
+		since := max(r.State.FirstFailure, a.LastSuccess).Time()
+		failedSinceSuccess := r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess
+		isLasting := a.LastFailure.Time().Sub(since) > time.Minute
+
+		if failedSinceSuccess && isLasting {
+			cause := fmt.Sprintf("has failed every attempt, most recently %s ago",
+				now.Sub(a.LastFailure.Time()).Round(time.Second))
+			lasted := now.Sub(since)
+			stalls = append(stalls, stall{state: HealthFailing, cause: cause, lasted: lasted, normal: time.Minute})
+		}
+	}
+
+	return stalls
+}
+
+// backlogStalls returns the waits of a consumer's oldest unprocessed event and of its oldest unpublished outputs.
+func (h Health) backlogStalls(consumer string) (stalls []stall) {
+	for _, c := range h.Stats.Consumers {
+		if c.Consumer == consumer {
+			age := c.OldestUnprocessed
+			cause := fmt.Sprintf("has an unprocessed event that has waited for %s", age.Round(time.Second))
+			stalls = append(stalls, stall{state: HealthBehind, cause: cause, lasted: age, normal: normalWait})
+		}
+	}
+
+	for _, u := range h.Stats.Unpublished {
+		if u.Consumer == consumer {
+			cause := fmt.Sprintf(
+				"has messages that have waited for %s to be published; check its broker and its Inbox.Plugin",
+				u.Oldest.Round(time.Second))
+			stalls = append(stalls, stall{state: HealthBehind, cause: cause, lasted: u.Oldest, normal: normalWait})
+		}
 	}
 
 	return stalls
