@@ -193,11 +193,14 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
 func completeInTx(ctx context.Context, fn func(member *process.Member) error) error {
-	if p := attempt.From(ctx); p.Attempt != nil && p.Call == nil {
-		return p.Attempt.Source.RunInTx(ctx, func(m attempt.Member) error { return fn(m.(*process.Member)) })
+	position := attempt.From(ctx)
+
+	outsideMiddleware := position.Attempt != nil && position.Call == nil
+	if !outsideMiddleware {
+		return fmt.Errorf("inbox: %w", errNoTx)
 	}
 
-	return fmt.Errorf("inbox: %w", errNoTx)
+	return position.Attempt.Source.RunInTx(ctx, func(m attempt.Member) error { return fn(m.(*process.Member)) })
 }
 
 // Batch returns a handler for many messages at once, so that one INSERT can write the rows of all of them:
@@ -268,71 +271,41 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return failed(fmt.Errorf("the name must be printable and 1 to %d bytes long", identity.MaxPrintable))
 	}
 
-	var (
-		db        *store.DB
-		event     store.Event
-		kept      []store.Step
-		isNew     bool
-		duplicate bool
-		err       error
-	)
-
-	member := openTx(ctx)
-
-	a, dispatched := attempt.From(ctx).Dispatched()
-	if !dispatched {
-		if member == nil {
-			return failed(errNoTx)
-		}
-
-		a = member.Call.Attempt
+	once, ok := newOnceCall(ctx, step)
+	if !ok {
+		return failed(errNoTx)
 	}
 
-	if a.Watchdog != nil { // only the time in fn counts towards the handler's timeout
-		a.Watchdog.Pause()
-		defer a.Watchdog.Resume()
+	if watchdog := once.attempt.Watchdog; watchdog != nil { // only the time in fn counts towards the handler's timeout
+		watchdog.Pause()
+		defer watchdog.Resume()
 
-		fn = withRunningWatchdog(a.Watchdog, fn)
+		fn = withRunningWatchdog(watchdog, fn)
 	}
 
-	if member != nil {
-		db = member.DB()
-		event = member.Call.Event
-		isNew = member.AddOnceName(step)
+	if once.inTx() {
 		ctx = attempt.EnterOnce(ctx)
-
-		err = member.Scope().Use(ctx, func() error { return nil })
-		if err == nil { // fn must not be called in a transaction that has failed
-			kept, err = db.ReadStepsBeside(ctx, event)
-		}
-	} else {
-		db = a.DB
-		event = a.Event
-		isNew = a.AddOnceName(step)
-		kept, duplicate, err = readSteps(ctx, a)
 	}
 
-	if err == nil && !isNew {
-		err = errors.New("the handler has another step of that name")
-	}
-
+	saved, duplicate, err := once.begin(ctx)
 	if err != nil {
 		return failed(err)
 	}
 
-	for _, k := range kept {
-		if k.Name == step {
-			return k.Result, nil
+	for _, s := range saved {
+		if s.Name == step {
+			return s.Result, nil
 		}
 	}
 
 	if duplicate {
-		a.Source.SkipDuplicate()
+		once.attempt.Source.SkipDuplicate()
 
 		return failed(fmt.Errorf("the event is finished, or another delivery is handling it: %w", ErrSkip))
 	}
 
-	keeper, err := db.StepKeeper(ctx, member != nil)
+	// In a transaction, the keeper reserves a second connection, so fn is not called if there is none for its result.
+	keeper, err := once.db.StepKeeper(ctx, once.inTx())
 	if err != nil {
 		return failed(err)
 	}
@@ -343,32 +316,122 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return nil, err
 	}
 
-	ctx = context.WithoutCancel(ctx)
-	done := store.Step{Name: step, Result: bytes.Clone(result)}
-
-	outlivedLease := dispatched && a.Source.HasOutlivedLease()
-	err = keeper.Keep(ctx, event, done, outlivedLease)
-	if errors.Is(err, store.ErrStepTimeout) {
-		advice.SlowStep.Log(db.Settings.Logger, err, stepFields(event, step))
-		member.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
-	} else {
-		logUnsaved(db, event, step, err)
-	}
+	once.save(context.WithoutCancel(ctx), keeper, result)
 
 	return result, nil
 }
 
-// readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a
-// duplicate.
-func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
-	duplicate, err = a.Source.Reserve()
+// onceCall is one call of [Once]. The handler that makes the call has an open transaction, or a message from a
+// subscriber of the inbox, or both.
+type onceCall struct {
+	step    string
+	db      *store.DB
+	event   store.Event
+	attempt *attempt.Attempt
+
+	member     *process.Member // the handler's open transaction, or nil
+	dispatched bool            // a subscriber of the inbox has dispatched the message
+}
+
+// newOnceCall finds the attempt and the event in a handler's context. It returns false for any other context.
+func newOnceCall(ctx context.Context, step string) (once onceCall, ok bool) {
+	once = onceCall{step: step, member: openTx(ctx)}
+	once.attempt, once.dispatched = attempt.From(ctx).Dispatched()
+
+	switch {
+	case once.inTx():
+		once.db = once.member.DB()
+		once.event = once.member.Call.Event
+
+		if !once.dispatched {
+			once.attempt = once.member.Call.Attempt
+		}
+	case once.dispatched:
+		once.db = once.attempt.DB
+		once.event = once.attempt.Event
+	default:
+		return onceCall{}, false
+	}
+
+	return once, true
+}
+
+func (o onceCall) inTx() bool { return o.member != nil }
+
+// begin registers the step's name, which must be new to the attempt, and returns the saved results of all steps of the
+// event. duplicate reports that the event is finished, or that another delivery is handling it.
+func (o onceCall) begin(ctx context.Context) (saved []store.Step, duplicate bool, err error) {
+	var isNewName bool
+
+	if o.inTx() {
+		isNewName = o.member.AddOnceName(o.step)
+		saved, err = o.readBesideTx(ctx)
+	} else {
+		isNewName = o.attempt.AddOnceName(o.step)
+		saved, duplicate, err = o.reserveAndRead(ctx)
+	}
+
+	if err == nil && !isNewName {
+		err = errors.New("the handler has another step of that name")
+	}
+
+	return saved, duplicate, err
+}
+
+// readBesideTx reads the saved results on a second connection, while the handler's transaction is open.
+func (o onceCall) readBesideTx(ctx context.Context) ([]store.Step, error) {
+	// Once must not call its function if the transaction has failed. Using the transaction for nothing reveals that.
+	if err := o.member.Scope().Use(ctx, func() error { return nil }); err != nil {
+		return nil, err
+	}
+
+	return o.db.ReadStepsBeside(ctx, o.event)
+}
+
+// reserveAndRead reads the saved results for a handler that has no transaction. No claim excludes other copies of the
+// event then, so a message that came straight from the broker is first stored and leased.
+func (o onceCall) reserveAndRead(ctx context.Context) (saved []store.Step, duplicate bool, err error) {
+	duplicate, err = o.attempt.Source.Reserve()
 	if err != nil {
 		return nil, false, err
 	}
 
-	kept, err = a.DB.ReadSteps(ctx, a.Event)
+	saved, err = o.db.ReadSteps(ctx, o.attempt.Event)
 
-	return kept, duplicate, err
+	return saved, duplicate, err
+}
+
+// save commits the step's result. It only logs a failure, because the handler can still use the result.
+func (o onceCall) save(ctx context.Context, keeper *store.StepKeeper, result []byte) {
+	done := store.Step{Name: o.step, Result: bytes.Clone(result)}
+	outlivedLease := o.dispatched && o.attempt.Source.HasOutlivedLease()
+
+	err := keeper.Keep(ctx, o.event, done, outlivedLease)
+	if !errors.Is(err, store.ErrStepTimeout) {
+		o.logUnsaved(err)
+
+		return
+	}
+
+	// The second connection may be waiting for a lock of the handler's own transaction. If that transaction commits, no
+	// later attempt needs the result. If it rolls back, its locks are gone, and the result is saved then.
+	advice.SlowStep.Log(o.db.Settings.Logger, err, o.logFields())
+	o.member.AfterRollback(func() {
+		const unleased = true // the attempt may have outlived its lease by then
+
+		o.logUnsaved(o.db.KeepStep(ctx, o.event, done, unleased))
+	})
+}
+
+// logUnsaved logs the error of saving the result, unless err is nil.
+func (o onceCall) logUnsaved(err error) {
+	if err != nil {
+		advice.UnsavedStep.Log(o.db.Settings.Logger, err, o.logFields())
+	}
+}
+
+func (o onceCall) logFields() watermill.LogFields {
+	return fieldsOf(Event(o.event.Event)).Add(watermill.LogFields{"step": o.step})
 }
 
 // withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not
@@ -386,16 +449,4 @@ func withRunningWatchdog(
 
 		return fn(ctx)
 	}
-}
-
-// logUnsaved logs a failure to save a step's result. The error is not returned, because the handler can still use the
-// result.
-func logUnsaved(db *store.DB, event store.Event, step string, err error) {
-	if err != nil {
-		advice.UnsavedStep.Log(db.Settings.Logger, err, stepFields(event, step))
-	}
-}
-
-func stepFields(event store.Event, step string) watermill.LogFields {
-	return fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step})
 }

@@ -137,12 +137,15 @@ func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot
 // findProcessedAt returns when the events with these keys were processed. An unprocessed event has the zero time, and
 // an event that is not on record is missing.
 func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) (map[identity.Key]time.Time, error) {
-	const perLookup = 500
+	const (
+		perLookup = 500
+		brief     = true // the stored messages are not needed
+	)
 
 	processedAt := make(map[identity.Key]time.Time)
 
 	for chunk := range slices.Chunk(keys, perLookup) {
-		entries, err := operator.For(ib.db).Find(ctx, chunk, true)
+		entries, err := operator.For(ib.db).Find(ctx, chunk, brief)
 		if err != nil {
 			return nil, err
 		}
@@ -180,11 +183,22 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process
 	for _, name := range slices.Sorted(maps.Keys(p.Consumers)) {
 		c := p.Consumers[name]
 		process.Consumers = append(process.Consumers, ProcessConsumer{
-			Consumer: name, Subscribed: c.Subscribed, Unsubscribed: c.Unsubscribed, Unready: c.NotReady(),
-			Succeeded: c.Succeeded, Failed: c.Failed, Duplicates: c.Duplicates,
-			LastSuccess: c.LastSuccess.Time(), LastFailure: c.LastFailure.Time(), FailingFor: c.FailingFor(),
-			Running: c.Running, LongestAttempt: c.LongestAttempt, LongestEventID: c.LongestEventID,
-			StuckError: c.StuckError, StuckEventID: c.StuckEventID, StuckFor: c.StuckFor,
+			Consumer:       name,
+			Subscribed:     c.Subscribed,
+			Unsubscribed:   c.Unsubscribed,
+			Unready:        c.NotReady(),
+			Succeeded:      c.Succeeded,
+			Failed:         c.Failed,
+			Duplicates:     c.Duplicates,
+			LastSuccess:    c.LastSuccess.Time(),
+			LastFailure:    c.LastFailure.Time(),
+			FailingFor:     c.FailingFor(),
+			Running:        c.Running,
+			LongestAttempt: c.LongestAttempt,
+			LongestEventID: c.LongestEventID,
+			StuckError:     c.StuckError,
+			StuckEventID:   c.StuckEventID,
+			StuckFor:       c.StuckFor,
 		})
 	}
 
@@ -220,7 +234,8 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 	sentences := make(map[string]string)
 
 	for _, e := range p.Failing {
-		if !matches(e.Consumer, e.EventID) || (ev.Source != "" && identity.Printable(ev.Source) != e.Source) {
+		isOfSource := ev.Source == "" || identity.Printable(ev.Source) == e.Source
+		if !matches(e.Consumer, e.EventID) || !isOfSource {
 			continue
 		}
 

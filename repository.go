@@ -245,16 +245,16 @@ const (
 )
 
 // detailedEntry converts an entry, and adds its outputs and the results of Once if the filter asks for them.
-func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
-	e = entryOf(f)
+func (ib *Inbox) detailedEntry(ctx context.Context, row operator.Entry, filter Filter) (e Entry, err error) {
+	e = entryOf(row)
 	if filter.Keys == nil || filter.WithoutPayloads {
 		return e, nil
 	}
 
-	e.Revision = f.Revision()
-	e.History = historyOf(f.History)
+	e.Revision = row.Revision()
+	e.History = historyOf(row.History)
 
-	outputs, steps, err := operator.For(ib.db).Details(ctx, f.Key)
+	outputs, steps, err := operator.For(ib.db).Details(ctx, row.Key)
 	if err == nil {
 		e.Outputs, err = publish.List(outputs)
 	}
@@ -263,7 +263,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
 	}
 
-	for _, edit := range f.Edits(steps) {
+	for _, edit := range row.Edits(steps) {
 		e.Edits = append(e.Edits, Attribution{At: edit.At, By: edit.By, Reason: edit.Reason})
 	}
 
@@ -282,36 +282,36 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 }
 
 func entriesOf(found []operator.Entry) (entries []Entry) {
-	for _, f := range found {
-		entries = append(entries, entryOf(f))
+	for _, row := range found {
+		entries = append(entries, entryOf(row))
 	}
 
 	return entries
 }
 
-func entryOf(f operator.Entry) Entry {
+func entryOf(row operator.Entry) Entry {
 	e := Entry{
-		Key:              Key(f.Key),
-		Event:            Event(f.Event),
-		State:            State(f.State),
-		Topic:            f.Topic,
-		ReceivedAt:       f.ReceivedAt,
-		ProcessedAt:      f.ProcessedAt,
-		DeadAt:           f.DeadAt,
-		Attempts:         f.Attempts,
-		Rejected:         f.Rejected,
-		LastError:        f.LastError,
-		Message:          f.Message,
-		Blocking:         f.Blocking,
-		Resolution:       resolutionOf(f.Resolution),
-		Erasure:          resolutionOf(f.Erasure),
-		OrderingKey:      f.OrderingKey,
-		Behind:           f.Behind,
-		UnpublishedSince: f.UnpublishedSince,
+		Key:              Key(row.Key),
+		Event:            Event(row.Event),
+		State:            State(row.State),
+		Topic:            row.Topic,
+		ReceivedAt:       row.ReceivedAt,
+		ProcessedAt:      row.ProcessedAt,
+		DeadAt:           row.DeadAt,
+		Attempts:         row.Attempts,
+		Rejected:         row.Rejected,
+		LastError:        row.LastError,
+		Message:          row.Message,
+		Blocking:         row.Blocking,
+		Resolution:       resolutionOf(row.Resolution),
+		Erasure:          resolutionOf(row.Erasure),
+		OrderingKey:      row.OrderingKey,
+		Behind:           row.Behind,
+		UnpublishedSince: row.UnpublishedSince,
 	}
 
 	if e.State == StateWaiting || e.State == StateReceived {
-		e.NextAttemptAt = f.DueAt
+		e.NextAttemptAt = row.DueAt
 	}
 
 	if e.Event.Time.IsZero() { // the ledger has it only in the key

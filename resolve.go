@@ -244,25 +244,31 @@ func (ib *Inbox) PauseAs(ctx context.Context, a Attribution, consumer string) er
 		return err
 	}
 
-	return ib.pause(ctx, consumer, true, decision)
-}
-
-// Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
-func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
-	return ib.pause(ctx, consumer, false, operator.Decision{})
-}
-
-func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
 	if err := checkConsumerName(consumer); err != nil {
 		return err
 	}
 
-	if paused {
-		if err := ib.checkPausable(ctx, consumer); err != nil {
-			return err
-		}
+	if err := ib.checkPausable(ctx, consumer); err != nil {
+		return err
 	}
 
+	const paused = true
+
+	return ib.setPaused(ctx, consumer, paused, decision)
+}
+
+// Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
+func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
+	if err := checkConsumerName(consumer); err != nil {
+		return err
+	}
+
+	const paused = false
+
+	return ib.setPaused(ctx, consumer, paused, operator.Decision{})
+}
+
+func (ib *Inbox) setPaused(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
 	if err := operator.For(ib.db).SetPaused(ctx, consumer, paused, d); err != nil {
 		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
 	}
@@ -274,13 +280,15 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d oper
 // obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 	snapshot, _ := heartbeat.Read(ctx, ib.db) // if the heartbeats cannot be read, the pause is allowed
-	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0)
-	if !c.IgnoresPause || c.CanPause {
-		return nil
+
+	// The heartbeats alone decide how a consumer reacts to a pause, so an empty Health is enough.
+	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), defaultTolerance)
+	if c.IgnoresPause && !c.CanPause {
+		return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
+			"or use Inbox.AddHandler (see docs/dead-letters.md)", ErrNotPausable, consumer)
 	}
 
-	return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
-		"or use Inbox.AddHandler (see docs/dead-letters.md)", ErrNotPausable, consumer)
+	return nil
 }
 
 func checkConsumerName(consumer string) error {

@@ -21,12 +21,12 @@ import (
 //
 // [From the legacy format]: https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#from-the-legacy-format
 func (ib *Inbox) Migrate(ctx context.Context) error {
-	first, err := schema.For(ib.db).Migrate(ctx, ib.layout())
+	createdTables, err := schema.For(ib.db).Migrate(ctx, ib.layout())
 	if err != nil {
 		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
 	}
 
-	if first {
+	if createdTables {
 		ib.logOtherInboxes(ctx)
 	}
 
@@ -71,12 +71,12 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 	}
 
 	if ib.period > 0 {
-		flat, err := ib.upkeep.IsFlat(ctx)
+		unpartitioned, err := ib.upkeep.IsFlat(ctx)
 		if err != nil {
 			return m, fmt.Errorf("inbox: looking for partitions of %s: %w", ib.tables.Ledger, err)
 		}
 
-		if flat {
+		if unpartitioned {
 			m.Pending += fmt.Sprintf(
 				"-- %s becomes a partitioned table, which cannot be undone. Its rows stay in the default partition.\n",
 				ib.tables.Ledger)

@@ -176,7 +176,12 @@ func (ib *Inbox) Activity(ctx context.Context) (activity []Activity, err error) 
 			p := consumers[name][minute]
 			_, measured := sampled[minute]
 			a.Minutes = append(a.Minutes, ActivityMinute{
-				minute.Start(), p.Succeeded, p.Failed, p.Duplicates, p.Backlog, measured,
+				Start:      minute.Start(),
+				Succeeded:  p.Succeeded,
+				Failed:     p.Failed,
+				Duplicates: p.Duplicates,
+				Backlog:    p.Backlog,
+				HasBacklog: measured,
 			})
 		}
 
