@@ -17,7 +17,9 @@ import (
 func NewCommandProcessor(
 	ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.CommandProcessor, error) {
-	return newCommandProcessor(ib, router, config, nil, opts)
+	var noReplies *Replies
+
+	return newCommandProcessor(ib, router, config, noReplies, opts)
 }
 
 // NewRequestProcessor works like [NewCommandProcessor], and also supports the handlers of Watermill's requestreply
@@ -74,8 +76,12 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 		}
 
 		sub, err = routes.add(p.HandlerName, sub, scratch, p.CommandName)
-		if err != nil || !isExcluded(sub) {
-			return sub, err
+		if err != nil {
+			return nil, err
+		}
+
+		if !isExcluded(sub) {
+			return sub, nil
 		}
 
 		// inbox.WithoutHandlers names the handler, so it must ack its failures and send its replies as it does without

@@ -31,18 +31,8 @@ func NewEventProcessor(
 			return nil, err
 		}
 
-		back := config
-		scratch := message.NewDefaultRouter(nil)
-		back.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-			return sub, nil
-		}
-
-		processor, err := cqrs.NewEventProcessorWithConfig(scratch, back)
+		scratch, err := registerEventHandler(config, sub, p.EventHandler)
 		if err != nil {
-			return nil, err
-		}
-
-		if err := processor.AddHandlers(p.EventHandler); err != nil {
 			return nil, err
 		}
 
@@ -50,6 +40,23 @@ func NewEventProcessor(
 	}
 
 	return cqrs.NewEventProcessorWithConfig(router, front)
+}
+
+// registerEventHandler returns a scratch router on which a back processor has registered a handler.
+func registerEventHandler(
+	config cqrs.EventProcessorConfig, sub message.Subscriber, h cqrs.EventHandler,
+) (*message.Router, error) {
+	scratch := message.NewDefaultRouter(nil)
+	config.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+		return sub, nil
+	}
+
+	processor, err := cqrs.NewEventProcessorWithConfig(scratch, config)
+	if err != nil {
+		return nil, err
+	}
+
+	return scratch, processor.AddHandlers(h)
 }
 
 // NewEventGroupProcessor replaces [cqrs.NewEventGroupProcessorWithConfig]. A group is one consumer: its handlers share
@@ -80,20 +87,8 @@ func NewEventGroupProcessor(
 			return nil, err
 		}
 
-		back := config
-		scratch := message.NewDefaultRouter(nil)
-		back.SubscriberConstructor = func(
-			cqrs.EventGroupProcessorSubscriberConstructorParams,
-		) (message.Subscriber, error) {
-			return sub, nil
-		}
-
-		processor, err := cqrs.NewEventGroupProcessorWithConfig(scratch, back)
+		scratch, err := registerEventGroup(config, sub, p.EventGroupName, p.EventGroupHandlers)
 		if err != nil {
-			return nil, err
-		}
-
-		if err := processor.AddHandlersGroup(p.EventGroupName, p.EventGroupHandlers...); err != nil {
 			return nil, err
 		}
 
@@ -103,12 +98,35 @@ func NewEventGroupProcessor(
 		}
 
 		ordered, err := routes.add(p.EventGroupName, ordering.Sequence{Subscriber: sub}, scratch, types...)
-		if err != nil || !isExcluded(ordered) {
-			return ordered, err
+		if err != nil {
+			return nil, err
 		}
 
-		return sub, nil // inbox.WithoutHandlers names the group, so it keeps its own subscriber, without the Sequence
+		if isExcluded(ordered) { // inbox.WithoutHandlers names the group, so its subscriber needs no Sequence
+			return sub, nil
+		}
+
+		return ordered, nil
 	}
 
 	return cqrs.NewEventGroupProcessorWithConfig(router, front)
+}
+
+// registerEventGroup returns a scratch router on which a back processor has registered a group of handlers.
+func registerEventGroup(
+	config cqrs.EventGroupProcessorConfig, sub message.Subscriber, name string, handlers []cqrs.GroupEventHandler,
+) (*message.Router, error) {
+	scratch := message.NewDefaultRouter(nil)
+	config.SubscriberConstructor = func(
+		cqrs.EventGroupProcessorSubscriberConstructorParams,
+	) (message.Subscriber, error) {
+		return sub, nil
+	}
+
+	processor, err := cqrs.NewEventGroupProcessorWithConfig(scratch, config)
+	if err != nil {
+		return nil, err
+	}
+
+	return scratch, processor.AddHandlersGroup(name, handlers...)
 }

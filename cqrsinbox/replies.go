@@ -94,7 +94,9 @@ func (r *Replies) collect(h message.HandlerFunc) message.HandlerFunc {
 
 			return err
 		})
-		if err != nil && (!final || ctx.Err() != nil) { // an interrupted command has no result yet
+
+		isResult := final && ctx.Err() == nil // an interrupted command has no result yet
+		if err != nil && !isResult {
 			return nil, err
 		}
 

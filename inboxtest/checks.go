@@ -82,8 +82,6 @@ func (r *requirement) checkFirstRun() {
 func (r *requirement) checkHandler(d delivery) {
 	r.t.Helper()
 
-	var database interface{ Code() int }
-
 	switch {
 	case r.runs == 0 && d.err == nil:
 		r.t.Fatalf("inboxtest: the inbox knows this event already and did not run the handler: " +
@@ -91,14 +89,14 @@ func (r *requirement) checkHandler(d delivery) {
 	case r.runs == 0:
 		r.t.Fatalf("inboxtest: the message did not reach the handler: %v", d.err)
 	// The handler has succeeded, or an injected fault explains its error.
-	case r.err == nil || r.endContext || errors.Is(r.err, errInjected) || r.env.faults.latestRun().failed != "":
+	case r.err == nil || r.cancelContext || errors.Is(r.err, errInjected) || r.env.faults.latestRun().failed != "":
 		return
 	case errors.Is(r.err, errPanicked):
 		r.t.Fatalf("inboxtest: the handler panicked in run %d without an injected fault: %v", r.runs, d.err)
 	case errors.Is(r.err, inbox.ErrSkip):
 		r.t.Fatalf("inboxtest: the handler skipped the message (%v), so nothing was recorded. "+
 			"Use a message that it handles.", r.err)
-	case errors.As(r.err, &database) && slices.Contains([]int{sqliteBusy, sqliteLocked}, database.Code()&0xff):
+	case isSQLiteLocked(r.err):
 		r.t.Fatalf("inboxtest: the handler could not write, "+
 			"because the database is locked by the transaction that the inbox gave it. "+
 			"It writes through another connection, such as a *sql.DB. %s (%v)", useTx, r.err)
@@ -108,6 +106,15 @@ func (r *requirement) checkHandler(d delivery) {
 		r.t.Fatalf("inboxtest: the handler failed in run %d without an injected fault, "+
 			"although its first run succeeded. It may keep state from runs that were rolled back: %v", r.runs, r.err)
 	}
+}
+
+// isSQLiteLocked reports whether a statement has failed on SQLite because another connection holds a lock.
+func isSQLiteLocked(err error) bool {
+	const primaryCode = 0xff // the bits of an extended result code that hold the primary code
+
+	var coded interface{ Code() int }
+
+	return errors.As(err, &coded) && slices.Contains([]int{sqliteBusy, sqliteLocked}, coded.Code()&primaryCode)
 }
 
 func (r *requirement) explainMissing(when string, run handlerRun) {
@@ -160,13 +167,13 @@ func (r *requirement) checkIDs() {
 func (r *requirement) checkOutputs(outputs []*message.Message) {
 	r.t.Helper()
 
-	if r.published == nil {
-		r.published = uuidsOf(outputs)
+	if r.firstReturned == nil {
+		r.firstReturned = uuidsOf(outputs)
 	}
 
 	want := uuidsOf(r.outputs)
-	if len(r.published) == 0 { // the first checked delivery returned nothing, as with an outbox, so all must do so
-		want = r.published
+	if len(r.firstReturned) == 0 { // the first checked delivery returned nothing, as with an outbox, so all must do so
+		want = r.firstReturned
 	}
 
 	if got := uuidsOf(outputs); !slices.Equal(got, want) {

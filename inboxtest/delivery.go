@@ -75,7 +75,13 @@ func startConsumer(t testing.TB, env *Env, h message.HandlerFunc) *consumer {
 
 	env.deletePublished() // the test may have published through the inbox outside of a delivery
 
-	c := &consumer{env, router, &source{messages: make(chan *message.Message)}, &sink{}, make(chan error, 1)}
+	c := &consumer{
+		env:    env,
+		router: router,
+		source: &source{messages: make(chan *message.Message)},
+		sink:   &sink{},
+		ended:  make(chan error, 1),
+	}
 
 	router.AddMiddleware(report, env.Inbox.Middleware)
 	router.AddHandler("inboxtest", "inboxtest_in", c.source, "inboxtest_out", c.sink, env.startHistory(h))

@@ -168,7 +168,7 @@ type tx struct {
 
 // Commit rolls back if the commit is to be refused, as servers do.
 func (t tx) Commit() error {
-	err := t.conn.faults.onEnd(t.conn, true)
+	err := t.conn.faults.onCommit(t.conn)
 	switch {
 	case err == nil:
 		return t.inner.Commit()
@@ -182,7 +182,7 @@ func (t tx) Commit() error {
 }
 
 func (t tx) Rollback() error {
-	_ = t.conn.faults.onEnd(t.conn, false) // a rollback never fails
+	t.conn.faults.onRollback(t.conn)
 
 	return t.inner.Rollback()
 }

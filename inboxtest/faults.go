@@ -131,9 +131,19 @@ func (f *faults) notePublishWithoutContext() {
 	}
 }
 
-// onEnd is called for a commit or rollback, and returns the error for a commit. The inbox's own transactions, such as
-// those of inbox.Once and of its probes, never fail.
-func (f *faults) onEnd(c *conn, commit bool) error {
+// onRollback is called before a rollback, which never fails.
+func (f *faults) onRollback(c *conn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.working == c {
+		f.run.endedTx = true
+	}
+}
+
+// onCommit is called before a commit, and returns the plan's next error for it, or nil. The inbox's own transactions,
+// such as those of inbox.Once and of its probes, never fail.
+func (f *faults) onCommit(c *conn) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -143,7 +153,7 @@ func (f *faults) onEnd(c *conn, commit bool) error {
 		return nil
 	}
 
-	commitsHandlersWork := commit && c.ranHandler && f.working == nil
+	commitsHandlersWork := c.ranHandler && f.working == nil
 	if !commitsHandlersWork || len(f.plan.commits) == 0 {
 		return nil
 	}

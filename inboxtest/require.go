@@ -67,13 +67,13 @@ type requirement struct {
 
 	afterWork func() error // makes something go wrong after the handler has succeeded
 
-	endContext bool // cancel the message's context before the handler gets it
-	runs       int
-	err        error              // the error of the handler's latest run
-	outputs    []*message.Message // the outputs of the handler's latest run
-	firstRun   handlerRun
-	committed  bool
-	published  []string // the UUIDs that a delivery returned first
+	cancelContext bool // cancel the message's context before the handler gets it
+	runs          int
+	err           error              // the error of the handler's latest run
+	outputs       []*message.Message // the outputs of the handler's latest run
+	firstRun      handlerRun
+	committed     bool
+	firstReturned []string // the UUIDs that a delivery returned first
 }
 
 // run calls the handler, and then makes something go wrong.
@@ -90,7 +90,7 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 	}
 	defer r.env.faults.leave()
 
-	if r.endContext {
+	if r.cancelContext {
 		live := msg.Context()
 		ctx, end := context.WithCancel(live)
 		end()
@@ -143,9 +143,9 @@ func (r *requirement) failStatements() {
 	// Any other effect means that the handler goes wrong even without a fault. Do not blame the cancelled context for
 	// that: checkEffect explains the mistake after the first successful commit.
 	if effect == 1 {
-		r.endContext = true
+		r.cancelContext = true
 		r.deliverFailing(noStatement)
-		r.endContext = false
+		r.cancelContext = false
 	}
 }
 
@@ -168,13 +168,13 @@ func (r *requirement) deliverFailing(statement int) (effect int, failed string) 
 	failed = r.env.faults.latestRun().failed
 
 	when := fmt.Sprintf("statement %d of the handler failed: %s", statement, failed)
-	if r.endContext {
+	if r.cancelContext {
 		when = "the message's context was cancelled, as it is when the router closes"
 	}
 
 	r.checkEffect(when, d)
 
-	if effect != 1 && (failed != "" || r.endContext) {
+	if effect != 1 && (failed != "" || r.cancelContext) {
 		r.t.Fatalf("inboxtest: %s. The handler still returned nil, so the event would be recorded as handled, "+
 			"with an effect of %+d instead of +1. Return statement and context errors, "+
 			"and put work that is allowed to fail in inbox.InTx.", when, effect)

@@ -39,11 +39,29 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
 	}
 
+	g, all, err := newGauges(t.instruments)
+	if err != nil {
+		return nil, err
+	}
+
+	registration, err := t.instruments.meter.RegisterCallback(func(ctx context.Context, o metric.Observer) error {
+		g.observe(ctx, o, ib)
+
+		return nil
+	}, all...)
+	if err != nil {
+		return nil, err
+	}
+
+	return registration.Unregister, nil
+}
+
+// newGauges creates the gauges. It also returns them as a list, for which the caller registers a callback.
+func newGauges(in *instruments) (g *gauges, all []metric.Observable, err error) {
 	var (
-		all   []metric.Observable
 		errs  []error
 		gauge = func(name, unit, description string) metric.Int64ObservableGauge {
-			i, err := t.instruments.meter.Int64ObservableGauge(name, metric.WithUnit(unit),
+			i, err := in.meter.Int64ObservableGauge(name, metric.WithUnit(unit),
 				metric.WithDescription(description))
 			all = append(all, i)
 			errs = append(errs, err)
@@ -52,8 +70,8 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		}
 	)
 
-	g := &gauges{
-		instruments: t.instruments,
+	g = &gauges{
+		instruments: in,
 		up:          gauge("inbox.up", "1", "Whether the database answered in time."),
 		state: gauge("inbox.consumer.state", "",
 			"1 for the current state of each consumer, across all processes."),
@@ -82,47 +100,45 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 			"How long the oldest unpublished messages have waited."),
 	}
 
-	if err := errors.Join(errs...); err != nil {
-		return nil, err
-	}
-
-	registration, err := t.instruments.meter.RegisterCallback(func(ctx context.Context, o metric.Observer) error {
-		g.observe(ctx, o, ib)
-
-		return nil
-	}, all...)
-	if err != nil {
-		return nil, err
-	}
-
-	return registration.Unregister, nil
+	return g, all, errors.Join(errs...)
 }
 
+// observe reports the gauges for one collection.
 func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox) {
 	health, err := g.queryHealth(ctx, ib)
 	stats := health.Stats
-	one := metric.WithAttributes(g.name)
 
-	o.ObserveInt64(g.up, oneIf(err == nil && !stats.Outage), one)
+	o.ObserveInt64(g.up, oneIf(err == nil && !stats.Outage), metric.WithAttributes(g.name))
 
 	if err != nil {
 		return
 	}
 
-	o.ObserveInt64(g.retention, int64(stats.Retention.Seconds()), one)
-	o.ObserveInt64(g.partitions, int64(stats.Partitions), one)
-	o.ObserveInt64(g.size, stats.Bytes, one)
-
-	if !stats.OldestPartition.IsZero() {
-		o.ObserveInt64(g.partitionEnd, stats.OldestPartition.Unix(), one)
-	}
+	g.observeTables(o, stats)
 
 	for _, c := range health.Consumers {
 		o.ObserveInt64(g.state, 1, g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(c.State))))
 	}
 
 	g.startCounters(ctx, health)
+	g.observeBacklog(o, stats)
+	g.observeUpkeep(o, stats)
+}
 
+func (g *gauges) observeTables(o metric.Observer, stats inbox.Stats) {
+	ofInbox := metric.WithAttributes(g.name)
+
+	o.ObserveInt64(g.retention, int64(stats.Retention.Seconds()), ofInbox)
+	o.ObserveInt64(g.partitions, int64(stats.Partitions), ofInbox)
+	o.ObserveInt64(g.size, stats.Bytes, ofInbox)
+
+	if !stats.OldestPartition.IsZero() {
+		o.ObserveInt64(g.partitionEnd, stats.OldestPartition.Unix(), ofInbox)
+	}
+}
+
+// observeBacklog reports each consumer's unfinished messages and unpublished outputs, and the paused consumers.
+func (g *gauges) observeBacklog(o metric.Observer, stats inbox.Stats) {
 	for _, c := range stats.Consumers {
 		counts := map[inbox.State]int64{
 			inbox.StateReceived: c.Received,
@@ -148,7 +164,9 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 	for _, consumer := range stats.Paused {
 		o.ObserveInt64(g.paused, 1, g.ofConsumer(consumer))
 	}
+}
 
+func (g *gauges) observeUpkeep(o metric.Observer, stats inbox.Stats) {
 	for _, u := range stats.Upkeep {
 		duty := metric.WithAttributes(g.name, attribute.String("inbox.duty", u.Duty))
 		if !u.LastSuccess.IsZero() {

@@ -54,14 +54,14 @@ var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
 // BeginTx begins a transaction. Under a handler it sets a savepoint, and a stricter isolation level than that of the
 // running transaction is an error.
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
-	level, known := isolationLevels[pgx.TxIsoLevel(strings.ToLower(string(opts.IsoLevel)))]
+	level, isKnownLevel := isolationLevels[pgx.TxIsoLevel(strings.ToLower(string(opts.IsoLevel)))]
 
 	t, err := p.begin(ctx, level, func(t *poolTx) error { return p.beginReal(ctx, t, opts) })
 	if err != nil {
 		return nil, err
 	}
 
-	needsRealTx := !known || opts.BeginQuery != "" || opts.CommitQuery != ""
+	needsRealTx := !isKnownLevel || opts.BeginQuery != "" || opts.CommitQuery != ""
 	if t.savepoint != nil && needsRealTx {
 		err = errors.New("pgxinbox: under a handler, BeginTx sets a savepoint, which cannot have a BeginQuery, " +
 			"a CommitQuery or a custom IsoLevel")

@@ -113,7 +113,9 @@ func (b *bufferedResults) QueryRow() pgx.Row {
 
 // Close calls the callbacks of the unread results. If a statement has failed, its callback is the last that is called.
 func (b *bufferedResults) Close() error {
-	for i := b.next; i < len(b.queued) && i <= len(b.received); i++ {
+	executed := min(len(b.received)+1, len(b.queued)) // a statement that has failed has no entry in received
+
+	for i := b.next; i < executed; i++ {
 		b.next = i
 		if b.queued[i].Fn == nil {
 			continue

@@ -98,27 +98,33 @@ func (r *poolRows) Values() ([]any, error) {
 	values := make([]any, len(r.current))
 
 	err := r.decode(func() (err error) {
-		for i := 0; i < len(values) && err == nil; i++ {
-			raw := r.current[i]
-			field := r.fields[i]
-
-			known, ok := r.types.TypeForOID(field.DataTypeOID)
-
-			switch {
-			case raw == nil: // SQL NULL stays nil
-			case ok:
-				values[i], err = known.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
-			case field.Format == pgx.TextFormatCode:
-				values[i] = string(raw)
-			default:
-				values[i] = raw
+		for i, raw := range r.current {
+			values[i], err = r.valueOf(r.fields[i], raw)
+			if err != nil {
+				return err
 			}
 		}
 
-		return err
+		return nil
 	})
 
 	return values, err
+}
+
+// valueOf decodes one column for Values. A value of an unknown type is returned in the form in which it arrived.
+func (r *poolRows) valueOf(field pgconn.FieldDescription, raw []byte) (any, error) {
+	dataType, isKnown := r.types.TypeForOID(field.DataTypeOID)
+
+	switch {
+	case raw == nil: // SQL NULL
+		return nil, nil
+	case isKnown:
+		return dataType.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
+	case field.Format == pgx.TextFormatCode:
+		return string(raw), nil
+	default:
+		return raw, nil
+	}
 }
 
 // decode calls fn with exclusive use of the type map.

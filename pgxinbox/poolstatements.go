@@ -111,11 +111,11 @@ func (s statements) CopyFrom(
 	}
 
 	return execIn(ctx, scope, query, func(conn *pgx.Conn) (int64, error) {
-		declared := &copySource{CopyFromSource: source, scope: scope}
-		copied, err := conn.CopyFrom(ctx, table, columns, declared)
+		registered := &copySource{CopyFromSource: source, scope: scope}
+		copied, err := conn.CopyFrom(ctx, table, columns, registered)
 
-		if declared.leave != nil {
-			declared.leave()
+		if registered.leave != nil {
+			registered.leave()
 		}
 
 		return copied, err
