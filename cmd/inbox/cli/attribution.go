@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
+// attribution returns who runs the command and why. The inbox records both with a change.
 func (a *app) attribution() inbox.Attribution {
 	return inbox.Attribution{By: a.login(), Reason: a.flags.reason}
 }
@@ -41,7 +42,8 @@ func (a *app) addReasonFlag(c *cobra.Command, help string) {
 	})
 }
 
-// describeAuthor returns the continuation of a sentence about an action, or "" if nothing was recorded.
+// describeAuthor returns a text such as ", by ann, reason: test data", to append to a sentence about an action. It
+// returns "" if neither value was recorded.
 func describeAuthor(by, reason string) (text string) {
 	if by != "" {
 		text = ", by " + by

@@ -40,7 +40,7 @@ func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, err
 	return ib, checkMigrated(ctx, ib, a.flags.table)
 }
 
-// connect returns the inbox that the flags name.
+// connect returns the inbox that the flags name, and sets a.db. Unlike open, it does not check the tables' version.
 func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbox, err error) {
 	dsn, err := a.dsn()
 	if err != nil {
@@ -52,7 +52,9 @@ func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbo
 	return ib, err
 }
 
-// connectTo connects to a database and returns it with an inbox.
+// connectTo connects to the database of a normalized DSN, and returns the database with the inbox that has this table.
+// The DSN's form selects the engine: SQLite for the prefix "sqlite:", MySQL if isMySQL says so, and otherwise
+// PostgreSQL. The database is closed when the command ends.
 func (a *app) connectTo(
 	ctx context.Context, dsn, table string, opts ...inbox.Option,
 ) (db *sql.DB, ib *inbox.Inbox, err error) {

@@ -19,6 +19,7 @@ func isMySQL(dsn string) bool {
 		strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
 }
 
+// mysqlConfig parses a DSN in either form that isMySQL accepts. It returns an error for the DSN of another engine.
 func mysqlConfig(dsn string) (*mysql.Config, error) {
 	if !isMySQL(dsn) {
 		return nil, errors.New("no DSN of MySQL")
@@ -38,7 +39,8 @@ func mysqlConfig(dsn string) (*mysql.Config, error) {
 	return mysql.ParseDSN(dsn)
 }
 
-// adaptToServer completes a MySQL configuration, and returns the options that the existing tables need.
+// adaptToServer connects once to inspect the server and the table. It adds ANSI_QUOTES to c unless the server is
+// Vitess. If the table has a shard key, it returns the option that tells the inbox the key's type.
 func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.Option, error) {
 	db, err := sql.Open("mysql", c.FormatDSN())
 	if err != nil {

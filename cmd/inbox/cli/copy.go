@@ -42,6 +42,7 @@ kind of database" in docs/operations.md.`,
 	return c
 }
 
+// openNew opens the target of the copy, which INBOX_NEW_DSN and INBOX_NEW_TABLE name.
 func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
 	dsn := normalizeDSN(a.getenv("INBOX_NEW_DSN"))
 	if dsn == "" {
@@ -58,6 +59,7 @@ func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
 	return ib, checkMigrated(ctx, ib, table)
 }
 
+// copyTo copies the records of processed events and, if all is true, the unfinished events too.
 func (a *app) copyTo(ctx context.Context, from, to *inbox.Inbox, all bool) error {
 	var processed, unfinished int64
 

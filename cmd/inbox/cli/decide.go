@@ -10,13 +10,23 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// decision is a change that a command applies to events.
+// decision describes a command that changes the state of events: requeue, discard, cancel, retry or erase. It either
+// requeues the events or gives them up, and it has the words for the command's output.
+//
+// The operator selects the events in one of two ways, which selectedNames tells apart:
+//
+//   - By name, which is a key or an event id. requireEvents looks the names up, and decideEvents changes the events.
+//   - By filters or --all. decideMatching counts the matches, and changes them in batches.
+//
+// Both ways end in apply. decisionCommand joins these steps for requeue, discard and cancel. The commands retry and
+// erase differ in details, and have their own files.
 type decision struct {
 	verb, done string // the command and its past participle, such as "requeue" and "requeued"
 	noun       string // what the output calls a matching event, such as "dead letter"
-	state      inbox.State
-	kind       inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
-	hint       string               // advice that is appended when events were not changed
+
+	state inbox.State          // the state of the events that the decision applies to
+	kind  inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
+	hint  string               // advice that is appended when events were not changed
 
 	unpublished bool // the decision also applies to named events whose messages wait to be published
 }
@@ -67,6 +77,7 @@ keys. Their events stay on record as cancelled, with your login, the reason and
 the last error. A redelivery is skipped.`)
 }
 
+// decisionCommand builds the command for a decision. Its help consists of short, followed by long.
 func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
 	var (
 		f     filter
@@ -120,7 +131,8 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 	return c
 }
 
-// selectedNames returns the keys and event ids in the arguments, or none if flags select the events.
+// selectedNames returns the keys and event ids in the arguments, or none if flags select the events. It refuses a
+// command line that uses both ways or neither. all says that --all or --limit was given.
 func (a *app) selectedNames(c *cobra.Command, args []string, f *filter, all bool) ([]string, error) {
 	if err := refuseEmpty(c); err != nil {
 		return nil, err

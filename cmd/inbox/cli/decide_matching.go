@@ -9,8 +9,11 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive. Unless yes
-// is true, it only counts the events, and asks for --yes.
+// decideMatching applies a decision to the events that match a filter. If limit is positive, it changes only that many
+// of the oldest matches.
+//
+// It lists the events twice. The first pass counts them; unless yes is true, the command ends there and asks for --yes.
+// The second pass changes them in batches, and stops at the counted number.
 func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
 	total, newest, err := countEvents(f.list(ctx, ib, now), limit)
@@ -69,7 +72,8 @@ func (d decision) askForYes(total, limit int64) error {
 	}
 }
 
-// countEvents returns the number of events, and the latest DeadAt among them. If limit is positive, it stops at that number.
+// countEvents returns the number of events, and the latest DeadAt among them. If limit is positive, it stops at that
+// number.
 func countEvents(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
 	for e, err := range events {
 		if err != nil {

@@ -58,9 +58,10 @@ func normalizeDSN(dsn string) string {
 	return mysqlScheme.ReplaceAllString(dsn, "$1")
 }
 
+// keywordPassword captures the password in a PostgreSQL DSN such as host=db password='a b'.
 var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
 
-// addSecrets keeps a DSN and its password out of all output.
+// addSecrets registers a DSN and the spellings of its password, so that printError hides them.
 func (a *app) addSecrets(dsn string) {
 	a.secrets = append(a.secrets, dsn)
 

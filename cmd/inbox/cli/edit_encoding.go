@@ -9,7 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// checkEncoding refuses changes that editors and shells make unasked, and that the user cannot see.
+// checkEncoding refuses an edited payload whose encoding or line endings differ from the original. Editors and shells
+// make such changes unasked, and the user cannot see them.
 func checkEncoding(original, edited []byte) error {
 	gained := func(mark string) bool {
 		return bytes.HasPrefix(edited, []byte(mark)) && !bytes.HasPrefix(original, []byte(mark))

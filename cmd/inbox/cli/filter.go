@@ -92,7 +92,9 @@ func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
 	return (f.olderThan == 0 || deadFor > f.olderThan) && (f.newerThan == 0 || deadFor < f.newerThan)
 }
 
-// list iterates over the events that match at the time now, oldest first and without their messages.
+// list iterates over the events that match at the time now, oldest first and without their messages. It narrows the
+// result of candidates in two steps: first with --error in any case, and then with its exact case. f.otherCase counts
+// the events that only the second step has removed.
 func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		f.otherCase = 0

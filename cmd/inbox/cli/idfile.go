@@ -16,16 +16,34 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// idReader reads the ids in one plain list, CSV file or JSON file.
+// idReader reads the ids in one plain list, CSV file or JSON file. The files are exports from database clients and
+// spreadsheets, so the reader skips what these tools add, and refuses a line that it could misread.
+//
+// The caller sets the first group of fields and calls read, which works in these steps:
+//
+//  1. It passes a file that begins like JSON to readJSON, which treats each object as a row.
+//  2. findHeader searches the first lines for a header in which findColumn finds the id column. A file without such a
+//     header is a plain list, with one id per line.
+//  3. readRows reads the lines below the header. readRow checks each row, asks selects, and passes the id to add.
+//
+// For example, this file yields the ids a1 and a2:
+//
+//	Finished events        a title, which is counted in titles
+//	event_id | state       the header; the delimiter is "|"
+//	---------+------       a filler line, which is skipped
+//	a1       | done
+//	a2       | done
+//	(2 rows)               another filler line
 type idReader struct {
 	findColumn func(header []string) (int, error) // returns -1 if no column has the ids
 	selects    func(cells []string) (bool, error) // reports whether to use a row; may be nil
-	add        func(id string) error
-	noHeader   error // if not nil, the error for a file without a header
+	add        func(id string) error              // receives each selected id
+	noHeader   error                              // if not nil, the error for a file without a header
 
+	// read sets these fields.
 	header []string // nil for a plain list
-	column int
-	titles int // the number of lines of text above the header
+	column int      // the index of the id column
+	titles int      // the number of lines of text above the header
 }
 
 const (
@@ -110,8 +128,8 @@ func splitHeader(line string) (cells []string, delimiter rune) {
 	return convertAll(cells, strings.TrimSpace), delimiter
 }
 
-// countTitles counts the lines of text above the header. It refuses a line with a single word in the id column, because
-// that word may be an id.
+// countTitles counts the lines of text above the header. It refuses a line with a single word in the id column,
+// because that word may be an id.
 func (r *idReader) countTitles(lines []string) error {
 	for n, line := range lines {
 		if fillerLine.MatchString(strings.Trim(strings.TrimSpace(line), `,;"`)) {
@@ -131,7 +149,8 @@ func (r *idReader) countTitles(lines []string) error {
 	return nil
 }
 
-// fillerLine matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients print.
+// fillerLine matches a blank row, Excel's sep= line, and the separator lines and row counts that database clients
+// print.
 var fillerLine = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
 	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
@@ -190,6 +209,8 @@ func (r *idReader) readRow(cells []string) error {
 	return r.add(cells[r.column])
 }
 
+// checkRow refuses a row whose cells do not fit the header, and a row whose id is a column name, a label or a number
+// that a spreadsheet has reformatted.
 func (r *idReader) checkRow(cells []string) error {
 	columns := max(len(r.header), 1)
 	extraCells := cells[min(len(cells), columns):]

@@ -43,6 +43,8 @@ func nextIs(objects *json.Decoder, want json.Delim) bool {
 	return err == nil && token == want
 }
 
+// readObject reads the next object as a row. Its field names serve as the header, so the id column is searched again
+// whenever the names differ from those of the previous object.
 func (r *idReader) readObject(objects *json.Decoder) error {
 	names, cells, ok := decodeFields(objects)
 	if !ok {

@@ -79,8 +79,12 @@ WithEventTime must call Inbox.Import instead.`,
 	return c
 }
 
-// run imports the ids. It first copies them to a temporary file, the spool, so that invalid input imports nothing and
-// no query is open during the writes.
+// run imports the ids in three passes:
+//
+//  1. fillSpool validates the ids of the file or the query, and copies them to a temporary file, the spool. Invalid
+//     input therefore imports nothing, and no query is open during the writes.
+//  2. check reads the spool, and compares the ids with what the service has recorded.
+//  3. Inbox.Import reads the spool again, and records the ids. A dry run omits this pass.
 func (im importer) run(ctx context.Context) error {
 	ib, err := im.open(ctx, inbox.WithLogger(watermill.NopLogger{})) // im.check prints what the inbox would log
 	if err != nil {
@@ -140,9 +144,10 @@ type importResult struct {
 	First    []string `json:"first,omitempty"`
 }
 
-// check compares the events with what the service has recorded. Unless --force was given, a mismatch is an error, and
-// so is a doubt if the consumer's name looks mistyped. All other findings are warnings. check returns the first ids as
-// they will be stored.
+// check compares the events with what the service has recorded, and returns the first ids as they will be stored.
+//
+// Inbox.CheckImport reports mismatches, and less certain doubts. A mismatch is an error. A doubt is an error only if
+// the consumer's name also looks mistyped, and otherwise a warning. With --force, all of them are warnings.
 func (im importer) check(
 	ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error],
 ) (first []string, err error) {

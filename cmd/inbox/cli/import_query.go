@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// queryIDs calls add for each row, in a transaction that it rolls back.
+// queryIDs runs the SQL of inbox import --query in a read-only transaction, and calls add with the id in each row.
 func queryIDs(ctx context.Context, db *sql.DB, query string, add func(id string) error) error {
 	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 	if err != nil {

@@ -18,7 +18,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// fillSpool checks the ids, and writes one per line.
+// fillSpool validates the ids of --query or of the file, and writes one per line to the spool, which is the temporary
+// file that the later passes of an import read. It sets Read, Skipped and Column in the result.
 func (im importer) fillSpool(ctx context.Context, spool io.Writer) (result importResult, err error) {
 	lines := bufio.NewWriter(spool)
 	bar := im.progress("checked", unknownTotal)
@@ -109,7 +110,8 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 	return r.header[r.column], nil
 }
 
-// readSpool reads the spool from its beginning, and shows the progress.
+// readSpool returns an event for each id in the spool, from its beginning. doing is the word for the progress line,
+// such as "imported".
 func (im importer) readSpool(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
 	return func(yield func(inbox.Event, error) bool) {
 		bar := im.progress(doing, total)

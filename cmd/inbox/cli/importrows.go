@@ -11,13 +11,19 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// rowFilter selects the rows of a file to import. Another inbox's table may have unfinished rows, and rows of other
-// consumers and sources, whose events the consumer would skip for ever. Any column may mark such rows, so the operator
-// has to decide.
+// rowFilter selects the rows of a file to import. An export of another inbox's table may have unfinished rows, and rows
+// of other consumers and sources. If their ids were imported, the consumer would skip these events for ever.
+//
+// Any column besides the ids may mark such rows, so a file with other columns is refused until the operator decides:
+// --where selects rows, --ignore names columns that do not matter, and --column accepts all rows. For example, a file
+// with the columns event_id and status needs --where status=done, --ignore status or --column event_id. Only a
+// timestamp such as processed_at needs no decision, see isPlainTime.
 type rowFilter struct {
+	// These fields are the flags of the same names.
 	column        string
 	where, ignore []string
 
+	// selects fills in these fields, for the command's report and warnings.
 	skipped int64    // the number of rows that --where has left out
 	values  []string // the first values that --where has skipped
 	similar string   // a skipped value that differs from the wanted value only in case or punctuation
@@ -26,7 +32,7 @@ type rowFilter struct {
 
 // selects reports whether to import a row.
 func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool, error) {
-	cells = append(cells, make([]string, max(0, len(header)-len(cells)))...)
+	cells = append(cells, make([]string, max(0, len(header)-len(cells)))...) // pad a short row
 
 	var tested []int // the indexes of the columns that --where names
 

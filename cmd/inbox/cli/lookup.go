@@ -11,8 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// lookUpNames returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
-// For an ambiguous id it lists the candidates and fails.
+// lookUpNames returns the distinct events that the names refer to, and the names without an event in the scope. A name
+// is a key or an event id. For an ambiguous id, lookUpNames lists the candidates and fails. The entries have no
+// payloads.
 func (a *app) lookUpNames(
 	ctx context.Context, ib *inbox.Inbox, s scope, names []string,
 ) (events []inbox.Entry, missing []string, err error) {
@@ -41,7 +42,12 @@ func (a *app) lookUpNames(
 	return events, missing, nil
 }
 
-// findCandidates returns the events for each name. Names that no index finds share one pass over the scope's states.
+// findCandidates returns the events that each name may refer to, which may include events outside the scope. An event
+// id has no index of its own, so findCandidates takes the first of three ways that applies:
+//
+//  1. The name is a key, or gives a key together with --consumer and --source, and that key is on record.
+//  2. The name is looked up as an event id, with one query for each name.
+//  3. All remaining names share one pass over the events in the scope's states, see addFromListings.
 func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []string) (map[string][]inbox.Entry, error) {
 	candidates := make(map[string][]inbox.Entry)
 	unindexed := make(map[string][]string) // names by their printable form, which the table stores
@@ -130,7 +136,7 @@ func parseKey(text string) (inbox.Key, bool) {
 func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
 
 // hasID reports whether an entry that was read with Filter.Brief has this id. Such an entry has only the printable form
-// of its id, which long ids can share, so the keys are compared too.
+// of its id, which differs from an id that is long or unprintable. hasID recognises such an id by computing its key.
 func hasID(e inbox.Entry, id string) bool {
 	named := e.Event
 	named.ID = id
@@ -138,8 +144,8 @@ func hasID(e inbox.Entry, id string) bool {
 	return slices.Contains(bridge.Spellings(id), e.Event.ID) || inbox.KeyOf(named) == e.Key
 }
 
-// preferGivenCase prefers exact matches of id. It drops an event whose UUID differs in case if an event of the same
-// consumer and source matches exactly.
+// preferGivenCase drops an event whose UUID differs from id in case, if an event of the same consumer and source
+// matches id exactly.
 func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 	return slices.DeleteFunc(slices.Clone(events), func(e inbox.Entry) bool {
 		return e.Event.ID != id && slices.ContainsFunc(events, func(other inbox.Entry) bool {
@@ -156,7 +162,7 @@ func (a *app) refuseAmbiguous(candidates []inbox.Entry) error {
 	return usage("the id %q is ambiguous: use the keys above, or add --consumer or --source", candidates[0].Event.ID)
 }
 
-// listOnStderr identifies events without changing the output that scripts read.
+// listOnStderr prints a line for each event. It uses stderr, so that the output that scripts read stays the same.
 func (a *app) listOnStderr(events []inbox.Entry) {
 	for _, e := range events {
 		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n",

@@ -8,10 +8,10 @@ import (
 // progress shows the progress of long work, if stderr is a terminal.
 type progress struct {
 	app   *app
-	what  string
-	total int64 // or unknownTotal
+	what  string // the word after the count, such as "copied"
+	total int64  // or unknownTotal
 	began time.Time
-	shown time.Time
+	shown time.Time // when the line was last printed
 }
 
 // unknownTotal is the total of work whose size is not known in advance.
@@ -31,7 +31,8 @@ func (p *progress) at(done int64) {
 	p.show(done, share)
 }
 
-// show shows how many items are done, and the remaining time unless the share is 0. It prints a few times per second.
+// show shows how many items are done. share is the finished part of the work, from 0 to 1; if it is above 0, show also
+// estimates the remaining time. It prints at most five times per second.
 func (p *progress) show(done int64, share float64) {
 	if !isTerminal(p.app.err) || time.Since(p.shown) < 200*time.Millisecond {
 		return

@@ -57,6 +57,8 @@ func (a *app) addPurgeFlags(c *cobra.Command, age *time.Duration) {
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, "do not ask if --older-than is below the services' retention")
 }
 
+// purgeOlder deletes the events that were processed longer ago than age, and prints their number, even after an error.
+// inbox archive export uses it too, with an option that archives the events first.
 func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.Option) error {
 	bar := a.progress("purged", unknownTotal)
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// app is one run of the program.
+// app is one run of the program. A method named after a command, such as show or purge, builds that cobra command.
 type app struct {
 	getenv   func(name string) string
 	in       io.Reader
@@ -24,11 +24,12 @@ type app struct {
 		yes    bool
 	}
 
-	started bool    // a command is running, so errors are not about usage
+	started bool    // cobra has accepted the command line, so a plain error is a failure instead of wrong usage
 	creates bool    // the command may create a file for SQLite
 	db      *sql.DB // the database that the flags name; nil until connect is called
-	secrets []string
-	closers []io.Closer
+
+	secrets []string    // the DSNs and passwords that printError hides
+	closers []io.Closer // the databases to close when the command has ended
 }
 
 // root returns the root command with its subcommands.

@@ -162,7 +162,8 @@ func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 	return keys
 }
 
-// describeUnrecorded returns what the heartbeats know of an event, for the consumers that have no entry.
+// describeUnrecorded returns what the processes' heartbeats report about an event, such as a running or failed attempt.
+// It leaves out the consumers that have one of the entries.
 func describeUnrecorded(
 	ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry,
 ) (reports []string) {
@@ -180,6 +181,8 @@ func describeUnrecorded(
 	return reports
 }
 
+// notFound explains why an event is not on record. reports is what describeUnrecorded has found; without reports, the
+// text lists the possible causes. It suggests --scan if --consumer or --source may have hidden the event.
 func notFound(id string, flags eventFlags, scan bool, reports []string) string {
 	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, " +
 		"was skipped, or was deleted after the retention period"

@@ -8,6 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// describeState returns an event's state for a reader, with what that state alone would hide.
 func describeState(e inbox.Entry) string {
 	poisonCopy := describePoisonCopy(e.Event)
 

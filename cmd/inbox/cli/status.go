@@ -76,6 +76,8 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	return c
 }
 
+// checkFailConditions gives a negative answer for --fail-if-stale, which sets failOnAlarm, and for --fail-if-dead. dead
+// is the number of dead letters from which the check fails, or 0 for no such check.
 func checkFailConditions(health inbox.Health, failOnAlarm bool, dead int64) error {
 	if found := alarms(health); failOnAlarm && len(found) > 0 {
 		return answerNo("%s", found[0])

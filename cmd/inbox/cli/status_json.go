@@ -6,7 +6,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// status is the JSON form of the state. Fields are never removed or renamed.
+// status is the output of inbox status --json. Fields are never removed or renamed.
 type status struct {
 	Consumers       []consumerStatus `json:"consumers"`
 	Upkeep          []dutyStatus     `json:"upkeep"`

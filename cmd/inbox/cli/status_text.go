@@ -10,6 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
+// printStatus prints the output of inbox status, section by section, or as one object with --json. watching says that
+// the output is repeated, so that it should replace the previous output on a terminal.
 func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, watching bool) error {
 	if a.flags.json {
 		return a.printJSON(statusOf(health, activity))

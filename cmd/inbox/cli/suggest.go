@@ -6,7 +6,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// suggest returns a question that offers the most similar known name, or "" if no name is similar.
+// suggest returns a question that offers the most similar known name, such as `; did you mean "billing"?`, to append to
+// an error. It returns "" if no name is similar.
 func suggest(name string, known []string) (question string) {
 	typed := []rune(bridge.FoldName(name))
 	limit := min(len(typed)/3, 2) // the largest edit distance that counts as similar

@@ -42,8 +42,8 @@ func printRows[T any](a *app, head string, items []T, objectOf func(T) any, rowO
 	return nil
 }
 
-// formatTable returns rows under a header, or "" if there are no rows. If a row has more cells than the header, each
-// extra cell is printed on its own line below the row.
+// formatTable returns rows under a header, or "" if there are no rows. head has the column titles, separated by spaces.
+// If a row has more cells than the header, each extra cell is printed on its own line below the row.
 func (a *app) formatTable(head string, rows [][]string) string {
 	if len(rows) == 0 {
 		return ""

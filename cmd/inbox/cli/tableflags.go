@@ -32,6 +32,7 @@ func (t *tableFlags) addTo(c *cobra.Command) {
 	})
 }
 
+// tableOptions returns the inbox's options for --table and for the table flags.
 func (a *app) tableOptions(c *cobra.Command, t tableFlags) []inbox.Option {
 	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
 	if c.Flags().Changed("partitioning") {
