@@ -9,7 +9,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// action changes something, and returns where the browser goes next.
+// action handles a submitted form, and returns the relative URL to which the browser is redirected. If it returns an
+// error, the user sees that error instead, and next is ignored.
 type action func(c *console, r *http.Request) (next string, err error)
 
 // guardedAction is an action with the permission that it needs.

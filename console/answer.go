@@ -13,12 +13,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// view is what the templates get.
+// view is the data that a template receives. The caller of answer sets Page, Title, Done and Data.
 type view struct {
-	Name, Page, Title, Style string
+	Name, Page, Title, Style string // Name is from WithName, Page selects the template, and Style is styleName
 	May                      permissions
 	Done                     string // the result of the previous action, see doneText
-	Data                     any
+	Data                     any    // the page's own data
 }
 
 // answer writes a page.
@@ -40,7 +40,7 @@ func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v v
 	_, _ = io.WriteString(w, bridge.EscapeLines(b.String()))
 }
 
-// problem is an error for the reader of a page.
+// problem is an error that is shown to the user as a page, with an HTTP status.
 type problem struct {
 	Status      int
 	Title, Text string

@@ -12,10 +12,12 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// selection is the part of a search's listed matches to which an action applies.
+// selection is the data of a form on the search page that changes several of the listed matches at once. The template
+// gets a selection from Dead, Cancellable or All, and writes it into hidden fields. When the user submits the form,
+// decideSelection reads these fields.
 type selection struct {
 	Keys   string // separated by spaces
-	Listed int64
+	Listed int64  // the number of keys
 	// Until is the latest DeadAt of the selected events, in Unix microseconds. It is 0 unless the action needs dead
 	// letters.
 	Until int64

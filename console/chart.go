@@ -47,7 +47,7 @@ type layer struct {
 	Path string
 }
 
-// column is the area of a minute, which shows its values under the pointer.
+// column is the area of one minute in a chart. Text is the tooltip with that minute's values.
 type column struct {
 	X    int
 	Text string

@@ -53,7 +53,7 @@ type console struct {
 }
 
 // pages maps the last element of a path to its page. Links between pages are relative, so the console need not know
-// where it is mounted.
+// where it is mounted. read returns the data for the page's template, which has the page's name.
 var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)
@@ -74,6 +74,8 @@ var pages = map[string]struct {
 // pageTimeout is how long a page waits for the database.
 const pageTimeout = 10 * time.Second
 
+// ServeHTTP routes a request by the last element of its path: to the stylesheet, to a page for GET and HEAD, or to an
+// action for POST.
 func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
 

@@ -9,22 +9,22 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// consumersPage is the overview.
+// consumersPage is the overview of all consumers, the first page of the console.
 type consumersPage struct {
 	Consumers []consumer
 	Alarms    []consumer          // the consumers that have an alarm or a notice
 	Failing   []inbox.UpkeepStats // the upkeep's duties whose last pass has failed
 	Live      bool                // the page reloads periodically
 
-	// Judged counts the consumers that should be working, and whose state is known.
+	// Judged counts the consumers that should be working, and whose state is known. Healthy counts those that are OK.
 	Judged, Healthy int
 
-	// The totals also decide which columns are shown.
+	// The remaining fields are totals over all consumers. They also decide which columns are shown.
 	outcomes
 	Recorded, Unprocessed, Dead int64
-	AtLeast, Estimated          bool
-	Oldest                      time.Duration
-	HasSwitch                   bool // some consumer can be paused or resumed
+	AtLeast, Estimated          bool          // some count is a lower bound, or is extrapolated
+	Oldest                      time.Duration // the age of the oldest unprocessed event
+	HasSwitch                   bool          // some consumer can be paused or resumed
 }
 
 func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {

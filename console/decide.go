@@ -11,7 +11,19 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// decision changes the events with these keys, and returns how many it has changed.
+// decision changes the events with these keys, and returns how many it has changed. It requeues, discards, cancels or
+// erases them. requeueOrDiscard and cancelOrErase turn a decision into an action, which takes the keys from a form.
+//
+// A form names its events in one of three ways:
+//
+//	keys                  the matches that a search has listed, see decideSelection
+//	key                   one event
+//	group, since, count   a group of dead letters, see keysOfGroup; only to requeue or discard
+//
+// A page can be outdated by the time that the user submits its form. A form for dead letters therefore also has the
+// field "until", the latest DeadAt that the page has shown. For example, a page shows a dead letter of 10:00. Someone
+// else requeues the event, and it fails again at 10:05. The form still says 10:00, so it does not discard the event,
+// whose new error the user has not seen.
 type decision func(c *console, r *http.Request, keys ...inbox.Key) (int64, error)
 
 func requeue(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {

@@ -33,6 +33,11 @@ type refusedEdit struct {
 
 func (e *refusedEdit) Error() string { return e.page.Refusal }
 
+// edit reads the form for a dead letter's payload. The form is submitted to requeueEdited.
+//
+// A browser's text area does not return every payload byte for byte. editObstacle finds the payloads that it would
+// damage, which cannot be edited here. For the other payloads, editableText prepares the text, and restoreFormat undoes
+// that preparation and the browser's changes.
 func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 	if !c.allows(r, mayEdit) {
 		return nil, errForbidden
@@ -116,6 +121,8 @@ func restoreFormat(text string, original []byte) []byte {
 	return []byte(text)
 }
 
+// requeueEdited requeues a dead letter with the payload from the form. It returns a refusedEdit if the dead letter has
+// changed since the form was opened, or if the new payload is unchanged or looks like a mistake.
 func (c *console) requeueEdited(r *http.Request) (string, error) {
 	if r.ParseForm() != nil || !r.PostForm.Has("payload") {
 		return "", problem{http.StatusBadRequest, "Nothing was changed", "The form is incomplete or too large."}

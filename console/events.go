@@ -27,6 +27,7 @@ type stateCount struct {
 // searchTimeout limits the search for the events of one state, which may have to read millions of unprocessed events.
 const searchTimeout = time.Second
 
+// events counts the unprocessed events in each state, and lists the events of the chosen state.
 func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 	stats, err := c.ib.Stats(ctx)
 	if err != nil {

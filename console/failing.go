@@ -32,7 +32,8 @@ func failingEventsOf(consumer string, processes []inbox.Process) (failing []inbo
 	return failing
 }
 
-// mergeFailures combines what two processes report of the same event.
+// mergeFailures combines what two processes report of the same event. The arguments may be in either order. The result
+// has the later error, and lasts from the first failure in either process to the last.
 func mergeFailures(earlier, later inbox.FailingEvent) inbox.FailingEvent {
 	if earlier.LastFailure.After(later.LastFailure) {
 		earlier, later = later, earlier

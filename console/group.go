@@ -40,8 +40,9 @@ var (
 )
 
 // withoutIDs removes what may differ between errors with the same cause: mail addresses, UUIDs, and words with digits
-// other than names and codes. It scans word by word, because one regular expression over 1,000 errors would take most
-// of a page's time.
+// other than names and codes. For example, "order 4711: status 503" becomes "order …: status 503".
+//
+// It scans word by word, because one regular expression over 1,000 errors would take most of a page's time.
 func withoutIDs(text string) string {
 	fields := strings.Fields(text)
 	for i, field := range fields {
@@ -94,7 +95,7 @@ func firstToken(text string) string {
 func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 
 // isCode reports whether a token distinguishes causes: it is a status of HTTP or SMTP, or a word after a label such as
-// "code".
+// "code". before and after are the parts of the error around the token.
 func isCode(before, token, after string) bool {
 	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') &&
 		!strings.ContainsFunc(token, unicode.IsLetter)

@@ -11,11 +11,12 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// survey is the state of the inbox, from which the overview and a consumer's page are made.
+// survey is the state of the inbox, from which the overview and a consumer's page are made. console.survey reads it once
+// for a page, and survey.consumer picks out the summary of one consumer.
 type survey struct {
 	inbox.Health
-	minutes map[string][]inbox.ActivityMinute
-	rates   map[string]inbox.Rate
+	minutes map[string][]inbox.ActivityMinute // by consumer: the heartbeats' counts per minute
+	rates   map[string]inbox.Rate             // by consumer: the rate of records in the ledger
 }
 
 // allConsumers stands in for a consumer's name where a page covers every consumer.

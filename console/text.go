@@ -14,7 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// functions are for the templates.
+// functions are the functions that the templates can call. Most of them format a value as text.
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
 	"rate": rate, "tone": tone, "sentence": sentence, "readable": readable, "kept": whyKept,
