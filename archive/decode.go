@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// line is a line as described in FORMAT.md.
+// line is a decoded line of an object: either a header or a row. FORMAT.md describes the fields.
 type line struct {
 	// in a header
 	Format  string `json:"format"`

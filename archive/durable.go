@@ -14,6 +14,9 @@ import (
 
 // localFile is the file behind an object if the bucket is a folder. The driver does not sync this file. Write must do
 // so, because the inbox deletes the rows from the database once Write has returned.
+//
+// Archive.put passes capture to the driver, calls sync before it closes the object, and calls syncFolders afterwards.
+// For other buckets, file stays nil and both calls do nothing.
 type localFile struct{ file *os.File }
 
 // capture is called by the driver, and gets the file if the bucket is a folder.

@@ -109,6 +109,7 @@ func (w lineWriter) message(msg *message.Message) {
 	w.raw("}")
 }
 
+// object writes a field whose value is an object, unless there are no keys. entry writes one key with its value.
 func (w lineWriter) object(name string, keys []string, entry func(key string)) {
 	if len(keys) == 0 {
 		return
@@ -127,6 +128,7 @@ func (w lineWriter) object(name string, keys []string, entry func(key string)) {
 	w.raw("}")
 }
 
+// text writes a field with a leading comma, unless its value is empty.
 func (w lineWriter) text(name, s string) {
 	if s == "" {
 		return
@@ -154,6 +156,7 @@ func (w lineWriter) time(name string, t time.Time) {
 	w.raw(`"` + t.Format(time.RFC3339Nano) + `"`)
 }
 
+// value writes bytes as a JSON string if they are text, and otherwise as {"base64":"..."}.
 func (w lineWriter) value(b []byte) {
 	if isText(b) {
 		w.quoted(b)

@@ -7,9 +7,9 @@ import (
 
 // folder is a folder of the archive: the root, a year, a month or a day.
 type folder struct {
-	key         string // ends in a slash, or is "" for the root of the bucket
-	depth       int    // 0 for the root, 1 for a year, 2 for a month, and dayDepth for a day
-	from, until time.Time
+	key         string    // ends in a slash, or is "" for the root of the bucket
+	depth       int       // 0 for the root, 1 for a year, 2 for a month, and dayDepth for a day
+	from, until time.Time // the period that the folder covers; until is exclusive
 }
 
 const dayDepth = 3

@@ -9,7 +9,20 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// matcher is a query prepared for searching.
+// matcher is a query prepared for searching. A search asks it three questions, each of which saves the work of the
+// next:
+//
+//  1. mayBeIn: can a folder or an object with these times have a match? Otherwise it is not read.
+//  2. matchesKey: can a row with this key match? Otherwise its line is not decoded.
+//  3. matchesRow: does the decoded row match?
+//
+// The first two rely on the two forms of a key's 16 bytes, see [inbox.KeyOf]:
+//
+//	timed     6 bytes of the event's time, and the first 10 bytes of the event's hash
+//	untimed   the first 16 bytes of the event's hash, with the top bit set
+//
+// The hash covers the consumer, the source and the id. A timed key thus tells which objects can have its row, and both
+// forms of an event's key share 10 bytes of the hash, apart from that bit.
 type matcher struct {
 	Query
 
@@ -17,7 +30,7 @@ type matcher struct {
 	times      []time.Time
 	timesKnown bool
 
-	keys map[inbox.Key]bool
+	keys map[inbox.Key]bool // the set of Query.Keys, or nil if Keys is nil
 	// untimedHashes has the hashes of the queried keys that contain no time. Early versions of the library may have
 	// archived the same events under keys that do contain a time, see hasLegacyKey. Only the hash is the same in both.
 	untimedHashes map[[10]byte]bool

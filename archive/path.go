@@ -9,7 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// span has the times of the first and the last row of an object, to the millisecond.
+// span has the times of the first and the last row of an object, to the millisecond. An object's path states its span,
+// so that a search can skip the object without reading it:
+//
+//	2026/12/09/20261209T101500.000Z-20261209T101512.345Z-<random>.jsonl.gz
 type span struct{ from, to time.Time }
 
 const (
@@ -71,6 +74,7 @@ var (
 	latest   = time.Date(9999, time.December, 31, 23, 59, 59, int(999*time.Millisecond), time.UTC)
 )
 
+// clampTime returns the nearest time that a path can express: in UTC, cut to milliseconds, in the years 1 to 9999.
 func clampTime(t time.Time) time.Time {
 	t = t.UTC().Truncate(time.Millisecond)
 	switch {

@@ -103,7 +103,8 @@ func (l *lineReader) skip() error {
 	return checkLineEnd(piece, err)
 }
 
-// checkLineEnd turns an end in the middle of a line into an error.
+// checkLineEnd returns the error of reading a line, of which begun is a part. If the object ends in the middle of the
+// line, it returns io.ErrUnexpectedEOF instead of io.EOF.
 func checkLineEnd(begun []byte, err error) error {
 	if errors.Is(err, io.EOF) && len(begun) > 0 {
 		return io.ErrUnexpectedEOF

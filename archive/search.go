@@ -43,7 +43,8 @@ func (a *Archive) Search(ctx context.Context, q Query) iter.Seq2[inbox.Entry, er
 	}
 }
 
-// search is a running search. Its methods return false when it is over.
+// search is a running search. searchFolder walks the folders, and calls searchObject for each object that can have a
+// match. These methods return false when the search is over, because the caller has left its loop or ctx has ended.
 type search struct {
 	*matcher
 

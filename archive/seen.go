@@ -9,12 +9,13 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// seen remembers which rows a search has returned, grouped by hour so that it can forget past hours.
+// seen remembers which rows a search has returned, because a row may be in several objects. It maps an hour (see
+// hourOf) to the set of that hour's rows (see identify), so that the search can forget the hours that it has passed.
 type seen map[int64]map[[16]byte]struct{}
 
 func hourOf(t time.Time) int64 { return t.Unix() / int64(time.Hour/time.Second) }
 
-// add returns false for a row that was returned before.
+// add remembers a row, and reports whether the row is new.
 func (s seen) add(e *inbox.Entry) bool {
 	hour := hourOf(timeOf(e))
 	id := identify(e)

@@ -46,6 +46,7 @@ func (a *Archive) Write(ctx context.Context, rows []inbox.Entry) error {
 	return nil
 }
 
+// put writes the rows to the object with this key. In a folder, it also syncs the object, see [localFile].
 func (a *Archive) put(ctx context.Context, key string, rows []inbox.Entry) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
