@@ -11,8 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// survey is the state of the inbox, from which the overview and a consumer's page are made. console.survey reads it once
-// for a page, and survey.consumer picks out the summary of one consumer.
+// survey is the state of the inbox, from which the overview and a consumer's page are made. console.survey reads it
+// once for a page, and survey.consumer picks out the summary of one consumer.
 type survey struct {
 	inbox.Health
 	minutes map[string][]inbox.ActivityMinute // by consumer: the heartbeats' counts per minute
