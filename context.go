@@ -1,5 +1,12 @@
 package inbox
 
+// This file has what a handler reaches through its message's context: the transaction (Inbox.DB, TxFromContext, Raw),
+// the event, and the functions that run a part of the handler's work (AfterCommit, InTx, Batch, Once).
+//
+// The context carries an attempt.Position. Its Attempt is the current try to handle the message, and its Call is set
+// while the middleware calls the handler. A process.Member is one event's part in a transaction, which the events of a
+// batch share.
+
 import (
 	"bytes"
 	"context"
@@ -51,6 +58,7 @@ import (
 // use.
 func (ib *Inbox) DB() *sql.DB { return ib.joined() }
 
+// openJoined opens the database that [Inbox.DB] returns.
 func (ib *Inbox) openJoined() *sql.DB {
 	r := &route.Statements{Pool: ib.db.Pool.DB, Tables: ib.db.Tables, Advice: ib.advice}
 
@@ -191,7 +199,8 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	return completeInTx(ctx, func(member *process.Member) error { return fn(member.SQL()) })
 }
 
-// completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
+// completeInTx serves a handler that has no open transaction. It begins a transaction, calls fn, and completes the
+// context's stored message in that transaction.
 func completeInTx(ctx context.Context, fn func(member *process.Member) error) error {
 	position := attempt.From(ctx)
 
@@ -434,8 +443,8 @@ func (o onceCall) logFields() watermill.LogFields {
 	return fieldsOf(Event(o.event.Event)).Add(watermill.LogFields{"step": o.step})
 }
 
-// withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not
-// call fn.
+// withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. The watchdog enforces
+// [WithHandlerTimeout]. If that timeout has already expired, the function does not call fn.
 func withRunningWatchdog(
 	dog *attempt.Watchdog, fn func(context.Context) ([]byte, error),
 ) func(context.Context) ([]byte, error) {

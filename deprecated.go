@@ -336,7 +336,9 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// countedAttempt is one delivery of a message that the broker retries.
+// countedAttempt is one delivery of a message that the broker retries. The attempts are counted in the database, and
+// the message becomes a dead letter when the count reaches [WithMaxAttempts]. An attempt is counted when it has failed.
+// With [WithCrashGuard], it is counted before it begins, so that a crash counts too.
 type countedAttempt struct {
 	ib      *Inbox
 	msg     *message.Message
@@ -366,7 +368,7 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 		}
 
 		if err := a.countFailure(ctx, fmt.Errorf("handler panicked: %v", r)); err != nil {
-			panic(r)
+			panic(r) // the message has not become a dead letter, so it must still fail
 		}
 	}()
 

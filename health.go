@@ -293,7 +293,8 @@ func (c *ConsumerHealth) judgePause(pausedAt, now time.Time) {
 // normalWait is how long a stored event or a message may be unfinished, as in the alerts of the metrics package.
 const normalWait = 10 * time.Minute
 
-// stall is a sign that a consumer's events make no progress.
+// stall is a sign that a consumer's events may make no progress, such as a running attempt or a waiting message. A
+// working consumer has stalls too. A stall matters only once it has lasted longer than is normal, or than is tolerated.
 type stall struct {
 	state   HealthState
 	cause   string // continues a sentence whose subject is the consumer

@@ -1,5 +1,8 @@
 package inbox
 
+// This file declares the hooks. It then combines the hooks of several WithHooks options, and converts them for the
+// internal packages that call them.
+
 import (
 	"context"
 	"time"

@@ -106,6 +106,7 @@ func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error)
 	return processes, err
 }
 
+// readProcesses implements [Inbox.Processes], and also returns the heartbeats from which it has made the list.
 func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot, processes []Process, err error) {
 	snapshot, err = heartbeat.Read(ctx, ib.db)
 	if err != nil {
@@ -158,7 +159,8 @@ func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) (map[
 	return processedAt, nil
 }
 
-// processOf converts a heartbeat, without the failing events that any process has since handled or stored.
+// processOf converts a heartbeat. It omits the failing events that are in recorded, because some process has handled or
+// stored them since they failed.
 func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process {
 	process := Process{
 		ID:             p.ID,

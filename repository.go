@@ -1,5 +1,9 @@
 package inbox
 
+// This file has the queries that read recorded events for operators: Inbox.Entries lists them by state, id or key, and
+// Inbox.SearchMessages finds them by their stored content. Each method is followed by its public types, and by their
+// conversions from and to the types of package operator, which runs the queries.
+
 import (
 	"cmp"
 	"context"
@@ -267,6 +271,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, row operator.Entry, filter F
 		e.Edits = append(e.Edits, Attribution{At: edit.At, By: edit.By, Reason: edit.Reason})
 	}
 
+	// The steps are the results of Once, and also values that the inbox keeps for itself, such as the original message.
 	for _, s := range steps {
 		switch {
 		case !operator.IsInternal(s):
@@ -314,7 +319,7 @@ func entryOf(row operator.Entry) Entry {
 		e.NextAttemptAt = row.DueAt
 	}
 
-	if e.Event.Time.IsZero() { // the ledger has it only in the key
+	if e.Event.Time.IsZero() { // the ledger has no column for the event's time, but the key begins with it
 		e.Event.Time = e.Key.Time()
 	}
 
@@ -322,7 +327,8 @@ func entryOf(row operator.Entry) Entry {
 }
 
 func historyOf(records []wire.Record) (history []HistoryRecord) {
-	for _, r := range wire.Trim(records) { // Requeue appends without trimming
+	// Requeue appends its record without shortening the history, so the stored history may exceed the limit.
+	for _, r := range wire.Trim(records) {
 		history = append(history, HistoryRecord{
 			At:       r.At,
 			Kind:     HistoryKind(r.Kind),

@@ -1,5 +1,8 @@
 package inbox
 
+// This file has the actions of operators: requeueing events, giving them up, erasing and forgetting them, and pausing
+// consumers. Package operator carries them out.
+
 import (
 	"context"
 	"errors"
@@ -137,7 +140,9 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 	defer ib.workers.Wake()
 
 	n, err := action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
-	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
+	if errors.Is(err, operator.ErrUnrecorded) {
+		// The database role may not insert the resolution, for example because its privileges were granted before there
+		// were resolutions. Warn, and repeat the action for the remaining events without recording it.
 		ib.advice.WarnAlways(advice.UnrecordedResolution.With(r.Kind),
 			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
 
@@ -155,6 +160,7 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 	return n, nil
 }
 
+// resolvingActions has the action for each kind that [Inbox.Resolve] accepts. doing names the action in errors.
 var resolvingActions = map[ResolutionKind]struct {
 	doing string
 	run   func(o *operator.Operator, ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error)
@@ -213,6 +219,7 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 
 	known := false
 
+	// A database that was converted from the legacy format may have the event under another key.
 	for _, key := range append(identity.FormerKeys(identity.Event(ev)), identity.Key(KeyOf(ev))) {
 		found, err := operator.For(ib.db).ForgetEvent(ctx, key)
 		if err != nil {

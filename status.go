@@ -1,5 +1,8 @@
 package inbox
 
+// This file has the read-only reports on an inbox: Stats counts unfinished work, Activity and Rates show the last hour,
+// Consumers lists the known names, and Check finds risky settings.
+
 import (
 	"context"
 	"errors"
