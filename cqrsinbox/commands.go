@@ -35,6 +35,12 @@ func NewRequestProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 	return newCommandProcessor(ib, router, config, replies, opts)
 }
 
+// newCommandProcessor puts the inbox between two of Watermill's processors, see [routes]. It returns the front
+// processor, which only forwards messages. When the caller adds a handler, the SubscriberConstructor below creates a
+// back processor, which decodes the commands and calls the handler. The back processor registers its handler function
+// on a scratch router that never runs, from which routes.add takes the function and wraps it in the inbox.
+//
+// replies is nil for [NewCommandProcessor].
 func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, replies *Replies,
 	opts []inbox.SubscriberOption,
 ) (*cqrs.CommandProcessor, error) {

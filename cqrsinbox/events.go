@@ -1,5 +1,14 @@
 package cqrsinbox
 
+// This file has the constructors for events. Each constructor puts the inbox between two of Watermill's processors, see
+// [routes]. The caller gets the front processor, which only forwards messages. When the caller adds a handler or a
+// group, the front processor calls its SubscriberConstructor, which does the rest:
+//
+//  1. It creates the broker's subscriber with the caller's configuration.
+//  2. It creates a back processor, which decodes messages and calls the handler. A processor hands its handler function
+//     only to a router, so the back processor gets a scratch router, which never runs.
+//  3. routes.add takes the function from the scratch router, and wraps it and the subscriber in the inbox.
+
 import (
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -17,9 +26,6 @@ func NewEventProcessor(
 		return nil, err
 	}
 
-	// Each constructor in this file builds two layers of processors, with the inbox between them, see [routes]. The
-	// caller gets the front processor, which only forwards messages. A back processor decodes them and calls the
-	// handler. It registers its handler function on a scratch router, which never runs.
 	front := config
 	front.Marshaler = frontMarshaler{config.Marshaler, routes}
 	front.OnHandle = func(p cqrs.EventProcessorOnHandleParams) error {
@@ -97,6 +103,7 @@ func NewEventGroupProcessor(
 			types = append(types, config.Marshaler.Name(h.NewEvent()))
 		}
 
+		// The Sequence tells the inbox that the group's events without an ordering key share one key.
 		ordered, err := routes.add(p.EventGroupName, ordering.Sequence{Subscriber: sub}, scratch, types...)
 		if err != nil {
 			return nil, err

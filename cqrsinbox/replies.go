@@ -1,5 +1,17 @@
 package cqrsinbox
 
+// Watermill's requestreply component publishes a reply from within the handler, which is before the commit. Replies
+// delays the reply with two middlewares, one on each side of the inbox's transaction:
+//
+//	send → transaction → collect → handler → Publish
+//
+//  1. collect puts an empty list into the message's context, and calls the handler.
+//  2. The handler's backend calls Publish, which only adds the reply to that list.
+//  3. collect returns the list as the handler's outputs, so the inbox stores the replies with the command's record.
+//  4. After the commit, send publishes the replies. For a duplicate of the command, send gets the stored replies.
+//
+// A handler that inbox.WithoutHandlers names has no transaction, and runs under sendAtOnce instead.
+
 import (
 	"context"
 	"database/sql"
@@ -63,6 +75,7 @@ func (r *Replies) Publish(topic string, replies ...*message.Message) error {
 // Close closes the Publisher.
 func (r *Replies) Close() error { return r.Publisher.Close() }
 
+// errAcked makes InTx undo the writes of a failed command whose backend has returned no error.
 var errAcked = errors.New("the command failed, and AckCommandErrors hid the error")
 
 // collect runs inside the transaction, and returns the replies as outputs for the inbox to store.
@@ -85,6 +98,7 @@ func (r *Replies) collect(h message.HandlerFunc) message.HandlerFunc {
 		err := inbox.InTx(ctx, func(*sql.Tx) error {
 			_, err := h(msg)
 			if err == nil && slices.ContainsFunc(replies, reportsError) {
+				// A backend with AckCommandErrors has replied with the handler's error, and then returned nil.
 				final = true
 
 				return errAcked
@@ -117,6 +131,7 @@ func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		for _, reply := range replies {
+			// A stored reply has the operation id of the first request, but the current caller waits for its own id.
 			operationID := msg.Metadata.Get(requestreply.OperationIDMetadataKey)
 			reply.Metadata.Set(requestreply.OperationIDMetadataKey, operationID)
 

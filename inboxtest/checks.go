@@ -1,5 +1,8 @@
 package inboxtest
 
+// This file has the checks that RequireOnce makes after its deliveries. Each check ends the test with an explanation of
+// the most likely mistake. The parameter "when" describes the fault that was injected.
+
 import (
 	"errors"
 	"slices"

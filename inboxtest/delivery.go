@@ -105,7 +105,7 @@ func (c *consumer) stop() {
 
 // delivery is the result of delivering one copy of a message.
 type delivery struct {
-	published []*message.Message // see [history.endDelivery]
+	published []*message.Message // the result for [Deliver], which includes the messages of earlier deliveries
 	outputs   []*message.Message // returned to the router by this delivery
 	err       error              // an error of the handler or the inbox, or a panic
 }
@@ -134,9 +134,10 @@ func (c *consumer) deliver(msg *message.Message) delivery {
 	return d
 }
 
-// trail is in the context of a delivery, and leads to the history of its event.
+// trail is the state of one delivery. It travels in the message's context, where the middlewares and hooks of this
+// package find it.
 type trail struct {
-	history    *history
+	history    *history // what the deliveries of the event have published
 	ranHandler bool
 	reported   chan delivery // passes the result to [consumer.deliver]
 }

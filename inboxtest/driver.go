@@ -1,5 +1,8 @@
 package inboxtest
 
+// This file wraps a database driver for the inbox of an Env. The wrapper asks [faults] before each statement and each
+// commit whether that call must fail, and otherwise passes it on.
+
 import (
 	"context"
 	"database/sql"

@@ -9,7 +9,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// faults has the instructions for the inbox's connections, and records what the handler does on them.
+// faults makes the inbox's connections fail according to a plan, and records what the handler does on them. One
+// delivery of [RequireOnce] goes through these steps:
+//
+//  1. The test calls arm with a plan, for example "fail the second statement, and refuse the commit".
+//  2. Just before the handler runs, the test sends the fake statement startOfHandler through the handler's transaction.
+//     The connection that gets it calls enter, and is the working connection from then on.
+//  3. Every connection calls onExecution or onStatement for each statement. The statements of the working connection
+//     are counted, and the planned statement fails.
+//  4. When the handler has ended, the test calls leave.
+//  5. The inbox commits, and onCommit returns the planned error. Before a refused commit is rolled back, inspect lets
+//     the test read the effect inside the transaction.
+//  6. The test reads what the handler did from latestRun.
 type faults struct {
 	mu      sync.Mutex
 	plan    plan
@@ -22,7 +33,9 @@ type plan struct {
 	statement int     // number of the handler's statement that fails, from 1
 	commits   []error // errors of the next commits; with errAnswerLost, the commit succeeds
 
-	needsContext bool // refuse writes that lack the message's context; only if one message is in flight
+	// needsContext refuses writes that lack the message's context, and notes such published messages. Set it only while
+	// a single message is in flight.
+	needsContext bool
 
 	inspect func(db *sql.DB) // looks into a transaction whose commit is refused; may be nil
 }
@@ -101,7 +114,7 @@ func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	return errors.New("inboxtest: the statement lacks the message's context")
 }
 
-// onStatement returns an error if a statement must fail.
+// onStatement counts a statement of the running handler, and returns an error if the plan makes that statement fail.
 func (f *faults) onStatement(c *conn, query string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -122,6 +135,7 @@ func (f *faults) onStatement(c *conn, query string) error {
 	return errInjected
 }
 
+// notePublishWithoutContext is called when Inbox.Publisher gets a message that lacks a delivered message's context.
 func (f *faults) notePublishWithoutContext() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -147,7 +161,7 @@ func (f *faults) onCommit(c *conn) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.working == c {
+	if f.working == c { // the handler is still running, so the commit is its own
 		f.run.endedTx = true
 
 		return nil
@@ -186,7 +200,7 @@ func (f *faults) inspect(c *conn) {
 
 // inTxUsage follows a handler's calls of inbox.InTx by their savepoints.
 type inTxUsage struct {
-	open         bool
+	open         bool // an outermost call is running
 	completed    int  // outermost calls that succeeded
 	wroteOutside bool // the handler also wrote outside InTx, so it needs the middleware, which allows many calls
 }

@@ -10,13 +10,20 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// history has the messages that the deliveries of one event have published. The inbox does not publish them for a
-// duplicate, but [Deliver] still returns them.
+// history has the messages that the deliveries of one event have published. The inbox does not publish them again for
+// a duplicate, but [Deliver] still returns them.
+//
+// Each delivery begins with an empty history in its context, see [trail]. Then:
+//
+//  1. If the handler runs, startHistory makes that history the event's history. If the event is a duplicate,
+//     continueHistory replaces it with the history that the event already has.
+//  2. add notes each message that Inbox.Publisher gives to a broker after the commit.
+//  3. endDelivery adds the messages that the handler has returned, and returns the result for Deliver.
 type history struct {
 	mu       sync.Mutex
 	recent   []*message.Message // given to a broker by Inbox.Publisher since the latest delivery ended
 	kept     []*message.Message // given to a broker by Inbox.Publisher before that, without repetitions
-	returned []*message.Message
+	returned []*message.Message // returned to the router by the latest delivery that returned any
 }
 
 // startHistory gives an event a new history whenever its handler runs, because the inbox may have forgotten the event.

@@ -6,7 +6,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// observePublishers makes the Env see the messages of every publisher that the test creates with Inbox.Publisher.
+// observePublishers makes the Env see the messages of every publisher that the test creates with Inbox.Publisher. The
+// bridge reaches an inbox's publishers only through one of them, so the Env creates a publisher of its own.
 func (e *Env) observePublishers() (err error) {
 	e.publisher, err = e.Inbox.Publisher("inboxtest.Env", &sink{})
 	if err != nil {
@@ -15,7 +16,7 @@ func (e *Env) observePublishers() (err error) {
 
 	bridge.ObservePublishers(e.publisher, func(msg *message.Message, kept bool) {
 		switch tr, ok := msg.Context().Value(trailKey{}).(*trail); {
-		case !ok:
+		case !ok: // the message's context does not come from a delivery
 			e.faults.notePublishWithoutContext()
 		case kept: // the inbox has kept the message until the commit, instead of publishing it at once
 			tr.history.add(msg)

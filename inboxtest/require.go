@@ -16,8 +16,8 @@ import (
 
 // Numbers of deliveries.
 const (
-	atTheSameTime = 8
-	oneByOne      = 3
+	atTheSameTime = 8   // concurrent copies of the message
+	oneByOne      = 3   // duplicates after the event is recorded
 	maxFaults     = 100 // statements of a handler that are made to fail
 )
 
@@ -67,13 +67,13 @@ type requirement struct {
 
 	afterWork func() error // makes something go wrong after the handler has succeeded
 
-	cancelContext bool // cancel the message's context before the handler gets it
-	runs          int
+	cancelContext bool               // cancel the message's context before the handler gets it
+	runs          int                // how often the handler was called
 	err           error              // the error of the handler's latest run
 	outputs       []*message.Message // the outputs of the handler's latest run
-	firstRun      handlerRun
-	committed     bool
-	firstReturned []string // the UUIDs that a delivery returned first
+	firstRun      handlerRun         // what the handler did in its first run, in which no statement fails
+	committed     bool               // a delivery has recorded the event
+	firstReturned []string           // the UUIDs that a delivery returned first
 }
 
 // run calls the handler, and then makes something go wrong.
@@ -85,6 +85,7 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 		return nil, errors.New("inboxtest: the handler's context has no transaction")
 	}
 
+	// This fake statement tells the faults which connection the handler uses.
 	if _, err := tx.ExecContext(context.Background(), startOfHandler); err != nil {
 		return nil, err
 	}
@@ -125,7 +126,8 @@ func (r *requirement) failAfterWork() {
 	r.afterWork = nil
 }
 
-// failStatements makes one statement after another fail, until there are no more, and then ends the context.
+// failStatements fails the handler's first statement in one delivery, its second statement in the next, and so on until
+// a delivery has no such statement. A last delivery runs the handler with a cancelled context.
 func (r *requirement) failStatements() {
 	r.t.Helper()
 
@@ -140,8 +142,8 @@ func (r *requirement) failStatements() {
 		}
 	}
 
-	// Any other effect means that the handler goes wrong even without a fault. Do not blame the cancelled context for
-	// that: checkEffect explains the mistake after the first successful commit.
+	// The last delivery had no statement left to fail. If its effect was not 1, the handler goes wrong even without a
+	// fault, and the cancelled context must not get the blame. checkEffect explains it after the first commit.
 	if effect == 1 {
 		r.cancelContext = true
 		r.deliverFailing(noStatement)
@@ -155,6 +157,8 @@ const noStatement = 0
 // deliverFailing delivers the message once, and fails the handler's statement with the given number, counted from 1.
 // It then refuses the commit, so that the event stays new for the next call. If the handler succeeds despite the fault,
 // its effect must be in the transaction.
+//
+// It returns the effect in the transaction, and the text of the statement that has failed, or "" if none has.
 func (r *requirement) deliverFailing(statement int) (effect int, failed string) {
 	r.t.Helper()
 
@@ -191,6 +195,8 @@ func (r *requirement) refuseCommit() {
 	r.checkEffect("the commit conflicted with another transaction, and its retry failed", r.consumer.deliver(r.msg))
 }
 
+// deliverAtOnce delivers concurrent copies of the message. The first commit succeeds but reports an error, and the
+// router cannot publish the returned messages.
 func (r *requirement) deliverAtOnce() {
 	r.t.Helper()
 	r.env.faults.arm(plan{commits: []error{errAnswerLost}})

@@ -179,8 +179,8 @@ func (g *gauges) observeUpkeep(o metric.Observer, stats inbox.Stats) {
 	}
 }
 
-// startCounters adds 0 for this process's consumers, because a backend sees no increase when a counter first appears as
-// 1. If the process has not reported its consumers, it may run any consumer, so all consumers get a 0.
+// startCounters adds 0 to the counters of this process's consumers, because a backend sees no increase when a counter
+// first appears as 1. If the process has not reported its consumers, it may run any consumer, so all consumers get a 0.
 func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
 	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
 
@@ -210,7 +210,8 @@ func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	answer := g.queries.DoChan("", func() (any, error) {
+	answer := g.queries.DoChan("", func() (any, error) { // there is only one kind of query, so its key is empty
+		// Other collections may share this query, so it must not end with the context of the collection that began it.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 		defer cancel()
 

@@ -52,6 +52,7 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 	}
 }
 
+// recordStep measures a step's duration and, except for a handler, the number of events that shared the step.
 func (in *instruments) recordStep(s inbox.Step) {
 	// The consumer is not an attribute, because each consumer would add up to ten histograms of twenty buckets. The
 	// steps' spans name the consumer.

@@ -10,7 +10,7 @@ import (
 // instruments has the instruments that the hooks update.
 type instruments struct {
 	meter metric.Meter
-	name  attribute.KeyValue
+	name  attribute.KeyValue // the attribute inbox.name, which every measurement has
 
 	processed, duplicates, collisions, failures, retries, dead, leasesLost, purged, archived, passes metric.Int64Counter
 
@@ -62,6 +62,7 @@ func newInstruments(c config) (*instruments, error) {
 	return in, errors.Join(append(errs, err)...)
 }
 
+// ofConsumer returns the attributes for a measurement of one consumer.
 func (in *instruments) ofConsumer(consumer string, more ...attribute.KeyValue) metric.MeasurementOption {
 	group := attribute.String("messaging.consumer.group.name", validUTF8(consumer))
 

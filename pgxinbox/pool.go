@@ -72,8 +72,9 @@ func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	return t, nil
 }
 
-// beginReal begins a transaction that joins no handler. If a handler's goroutine begins it, the router has a bypass,
-// which keeps the goroutine from waiting for a connection that handlers hold, see [bridge.Bypass].
+// beginReal begins a transaction that joins no handler, and stores it in t.real. If a handler's goroutine begins it,
+// that goroutine must not wait for ever for a connection that handlers hold. The router then has a [bridge.Bypass],
+// through which the connection is borrowed.
 func (p *Pool) beginReal(ctx context.Context, t *poolTx, opts pgx.TxOptions) (err error) {
 	bypass := t.router.Bypass()
 	if bypass == nil {

@@ -1,5 +1,8 @@
 package pgxinbox
 
+// Under a handler, a Pool sends a batch at once and buffers all its results. The batch's callbacks run only afterwards,
+// in Close, when the transaction's connection is free again.
+
 import (
 	"cmp"
 	"context"
@@ -81,7 +84,7 @@ func sendAndBuffer(
 type bufferedResults struct {
 	queued   []*pgx.QueuedQuery
 	received []*poolRows // the results up to the first error
-	next     int
+	next     int         // the index of the first unread result
 	err      error
 }
 

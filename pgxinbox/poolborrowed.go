@@ -1,5 +1,8 @@
 package pgxinbox
 
+// A handler's goroutine borrows a connection from the pool for work outside the handler's transaction, see [loan]. The
+// types in this file keep such a connection beyond a single call, and return it when they are closed or have ended.
+
 import (
 	"cmp"
 	"context"

@@ -1,5 +1,15 @@
 package pgxinbox
 
+// A handler's goroutine may send a statement outside the handler's transaction, for example with another context. Such
+// a statement bypasses the transaction, and could wait for ever in two ways: for a connection, if handlers hold the
+// whole pool, or for a lock that its own handler holds. A [bridge.Bypass] makes the statement fail instead.
+//
+// Each statement of [watched] takes three steps:
+//
+//  1. borrow takes a connection, and fails if the pool stays exhausted. The result is a loan.
+//  2. loan.watch sends the statement, and cancels it if it waits for the handler's locks.
+//  3. loan.release returns the connection. Rows and the results of a batch do that when they are closed.
+
 import (
 	"context"
 	"sync"
@@ -11,8 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// watched runs the statements that a handler's goroutine sends outside the handler's transaction. Such a statement
-// could wait for ever for the handler's own locks or connection, so the bypass makes it fail instead.
+// watched runs the statements that a handler's goroutine sends outside the handler's transaction.
 type watched struct {
 	bypass  *bridge.Bypass
 	outside querier // a *pgxpool.Pool, or a pgx.Tx, which already has a connection
@@ -83,7 +92,7 @@ func runWatched[T any](
 // loan is a connection on which a handler runs a statement outside its transaction.
 type loan struct {
 	conn    querier
-	pid     int64
+	pid     int64 // the id of the connection's server process
 	bypass  *bridge.Bypass
 	release func() // returns the connection; safe to call more than once
 }

@@ -14,24 +14,32 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// poolRows are the rows of a [Pool] under a handler. They stream from source, which occupies the transaction's
-// connection. When another statement needs the connection, the scope calls Buffer to read the rest into memory.
+// poolRows are the rows of a [Pool] under a handler. A transaction has only one connection, and open rows occupy it.
+// Code that was written for a pool may still send a statement while it reads rows. So the rows have two states:
+//
+//   - Streaming: source is open, and each Next fetches one row from the connection.
+//   - Buffered: source is nil, and Next takes the remaining rows from memory. The rows get here when they end, or when
+//     the scope calls Buffer because another statement needs the connection.
+//
+// In both states, a row moves from source to buffered, and from there to current, which Scan and Values decode. The
+// user's code calls the methods of [pgx.Rows], and the scope calls Buffer, ReadAhead and Discard.
 type poolRows struct {
-	scope  *bridge.Scope
+	scope  *bridge.Scope // serialises the use of the transaction's connection
 	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
 	fields []pgconn.FieldDescription
 	types  *pgtype.Map // the connection's type map, which is not safe for concurrent use
 
 	// Guarded by the cursor, because another goroutine may buffer the rows.
-	source   pgx.Rows // nil once it is read to the end or closed
-	buffered [][][]byte
+	source   pgx.Rows   // nil once it is read to the end or closed
+	buffered [][][]byte // unread rows, each with the raw values of its columns
 	tag      pgconn.CommandTag
 
-	current [][]byte
+	current [][]byte // the row that Next has moved to
 	closed  bool
 	err     error
 }
 
+// open takes the results of a Query call, and makes its rows the source.
 func (r *poolRows) open(source pgx.Rows, err error) error {
 	if err != nil {
 		return err
@@ -179,7 +187,7 @@ func (r *poolRows) onSource(fn func() error) error {
 	return r.scope.Raw(func(any) error { return fn() })
 }
 
-// fetch buffers a row, or closes the source.
+// fetch buffers the next row, or closes the source if it has no more rows.
 func (r *poolRows) fetch() error {
 	if !r.source.Next() {
 		return r.closeSource()
@@ -215,6 +223,7 @@ func (r *poolRows) closeSource() error {
 	return source.Err()
 }
 
+// firstRow implements [pgx.Row] on rows. Scan reads the first row, and closes the rows.
 type firstRow struct{ rows pgx.Rows }
 
 func (f firstRow) Scan(dest ...any) error {

@@ -9,10 +9,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// statements routes the statements of a [Pool] and of its transactions.
+// statements routes the statements of a [Pool] and of its transactions. A statement goes one of three ways:
+//
+//   - With a handler's context, it runs in the handler's transaction. A [bridge.Scope] gives it the connection.
+//   - If a handler's goroutine sends it without that context, it runs on outside, wrapped in [watched], which keeps it
+//     from waiting for its own handler.
+//   - Any other statement runs directly on outside.
 type statements struct {
 	router  bridge.Router
-	outside querier // for statements that join no handler
+	outside querier // the pgx pool, or a real transaction on it
 }
 
 // route returns the scope of the handler's transaction if the statement joins that transaction. Otherwise the scope is
@@ -99,7 +104,7 @@ func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx
 func (s statements) CopyFrom(
 	ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource,
 ) (copied int64, err error) {
-	const query = "COPY"
+	const query = "COPY" // pgx builds the statement itself, so this text stands in for it during routing
 
 	scope, outside, err := s.route(ctx, query)
 	if err != nil {
@@ -122,13 +127,14 @@ func (s statements) CopyFrom(
 	})
 }
 
-// copySource registers the goroutine on which pgx reads a source with the scope. If the source sends a statement of its
-// own, that statement then fails. It would otherwise wait for the copy, which waits for the source.
+// copySource prevents a deadlock. If a source sent a statement of its own in the transaction, that statement would wait
+// for the copy, which waits for the source. So copySource registers the goroutine on which pgx reads the source with
+// the scope, and the scope fails that goroutine's statements.
 type copySource struct {
 	pgx.CopyFromSource
 
 	scope *bridge.Scope
-	leave func()
+	leave func() // ends the registration; nil before the first row
 }
 
 func (c *copySource) Next() bool {

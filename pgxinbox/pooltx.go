@@ -16,10 +16,11 @@ type poolTx struct {
 	statements
 
 	savepoint *bridge.Scope // nil for a real transaction
-	real      pgx.Tx        // closedTx if there is a savepoint
+	real      pgx.Tx        // with a savepoint, this is closedTx, so Conn is nil and large objects fail
 }
 
-// begin sets a savepoint under a handler. Otherwise it calls beginReal, which must set t.real.
+// begin starts a transaction of a [Pool], or a transaction that is nested in a poolTx. Under a handler, it sets a
+// savepoint. Otherwise it calls beginReal, which must begin a transaction of pgx and store it in t.real.
 func (s statements) begin(
 	ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error,
 ) (t *poolTx, err error) {

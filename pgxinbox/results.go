@@ -14,7 +14,7 @@ type rows struct {
 	err   error // the first error that kept a call from using the connection
 }
 
-// do calls fn within scope.withConn. If fn could not be called, Err returns the reason.
+// do calls fn within scope.withConn. If fn could not be called, do also keeps the reason for Err.
 func (r *rows) do(fn func() error) error {
 	called := false
 

@@ -37,7 +37,8 @@ func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
 }
 
 // closedTx is a transaction that has ended. tx embeds it, so that the unsupported large objects fail with
-// pgx.ErrTxClosed. It is taken from the failed results of a batch that begins a transaction.
+// pgx.ErrTxClosed. pgx has no constructor for such a transaction, but the failed results of a batch with BeginTx
+// contain one.
 var closedTx = func() pgx.Tx {
 	var begins pgx.Batch
 
