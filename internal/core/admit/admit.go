@@ -1,8 +1,12 @@
 // Package admit turns a message into a [process.Call]: it finds the message's event and attempt, waits for the
 // message's turn, and attaches the features that the message needs.
 //
-// A plain message, which comes straight from a broker's subscriber, needs only this file. related.go admits the
-// messages that a subscriber of the inbox has dispatched, or that come from inside another handler.
+// A plain message, which comes straight from a broker's subscriber, needs only this file. The other files are:
+//
+//	related.go  admits a message that a subscriber of an inbox has dispatched, or that comes from another handler
+//	begin.go    prepares the call for such a message, or for inbox.InTx
+//	watched.go  applies the handler's timeout to that call
+//	running.go  tells whether a context is already inside a handler
 package admit
 
 import (

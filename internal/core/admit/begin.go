@@ -31,7 +31,8 @@ func InTx(
 	return c, state, err
 }
 
-// begin reserves the attempt's transaction for a call, and attaches the features that the attempt needs.
+// begin reserves the attempt's transaction for a call, and returns the attempt's state. It chooses the call's claimer,
+// and wraps its scheduler if the message is already complete or the handler has a timeout.
 func begin(c *process.Call, by attempt.Opener) (attempt.State, error) {
 	state, err := c.Begin(by)
 	if err != nil {

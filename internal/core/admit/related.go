@@ -11,9 +11,19 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// admitRelated admits a message whose context already carries an attempt, because an inbox's subscriber has dispatched
-// the message or it comes from a handler. If both results are nil, the handler must not run, and the subscriber stores
-// or nacks the message.
+// A message is related to an attempt if its context already carries that attempt. This happens in two ways:
+//
+//   - A subscriber of an inbox (AddHandler or Subscriber) has dispatched the message. It has created the attempt, and
+//     will retry the message according to the attempt's state.
+//   - The message comes from a handler, which has called another handler directly, or through an in-memory Pub/Sub that
+//     passes contexts on. Such a call is nested.
+//
+// The attempt in the context may belong to another event or to another inbox. So this file decides whether the call
+// continues that attempt or gets a new attempt.
+
+// admitRelated completes the call c for a related message, whose context is at the given position. It finds the
+// attempt, waits for the message's turn, and reserves the attempt's transaction. If both results are nil, the handler
+// must not run, and the subscriber stores or nacks the message.
 func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_ *process.Call, err error) {
 	c.Nested = isNested(position)
 
@@ -22,7 +32,8 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 		return nil, err
 	}
 
-	// If the ordering key is held, the subscriber stores the whole message, so no part of it may run now.
+	// An ordering key is held if a stored message of that key must be handled first. The subscriber then stores the
+	// whole message behind it, so no part of the message may run now. c.Whole is nil unless the message is a part.
 	whole := cmp.Or(c.Whole, c.Attempt)
 	if whole.State().Held {
 		return nil, nil
@@ -39,13 +50,15 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 	return c, nil
 }
 
-// findAttempt returns the attempt for a message. There are four cases:
+// findAttempt returns the attempt for a related message. The switch at its end has these cases:
 //
-//   - A subscriber of this inbox has dispatched the event: the dispatched attempt.
-//   - Another inbox has dispatched it: a new attempt that knows that inbox's lease, if any.
-//   - A middleware has split it from a message that this inbox has dispatched: a new attempt that keeps the order of
-//     the whole message.
-//   - Otherwise, as for another event from inside a handler: a new attempt with an empty claim.
+//	the message                                                   its attempt
+//	has the event that this inbox has dispatched                  the dispatched attempt
+//	has the event that another inbox has dispatched               a new attempt that knows that inbox's lease
+//	is a part of a message that this inbox has dispatched         a new attempt that keeps the whole message's order
+//	is anything else, such as another event from a handler        a new attempt without a lease or an ordering key
+//
+// A part arises when a middleware in front of the inbox splits a message into several events.
 func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (*attempt.Attempt, error) {
 	dispatched := findDispatched(position)
 	byThisInbox := dispatched != nil && dispatched.DB.Same(a.DB)

@@ -8,6 +8,15 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
+// A handler can run under two inboxes at once, for example with inbox.AddHandler of one inbox around inbox.Pick of
+// another. Each inbox has its own attempt and its own transaction. The outer attempts are the hosts of the inner
+// attempt. Two things would lose work there, and this file detects both:
+//
+//   - The handler writes to a host's transaction, which can still fail after the inner transaction has committed.
+//     Package route notes such a write in the [Nesting], and the call fails with [ErrOuterWrite].
+//   - The inner inbox skips the handler because it has the event in its queue, and a host records the event as
+//     processed. DeferHosts tells the hosts to record nothing.
+
 // Nesting is a call of a handler inside the transactions that other attempts have open for the same message.
 type Nesting struct {
 	hosts []*Attempt // those other attempts

@@ -9,6 +9,16 @@ import (
 
 // Position is the place of a context in an attempt: in front of the handler, inside a call of the handler, or detached
 // from the transaction. A position never changes.
+//
+// Positions form a chain from the inside out, like their contexts. Suppose that a handler of inbox.AddHandler calls
+// inbox.WithoutTx:
+//
+//	the context                 was made by      its position
+//	that the subscriber sends   DispatchContext  has the attempt
+//	that the handler gets       CallContext      also has Call and Message; its outer position is the first
+//	that WithoutTx returns      Detach           is a copy of the second, with Detached set
+//
+// [From] returns the innermost position. [Position.Enclosing] and [Position.Origin] search outwards from there.
 type Position struct {
 	Attempt  *Attempt         // nil if the context belongs to no attempt
 	Call     Member           // the member whose handler call got the context; nil in front of the handler

@@ -23,9 +23,9 @@ type State struct {
 
 	Err      error // the last error that the inbox saw
 	Reported bool  // the Failed hook has been called
-	Call     Call
+	Call     Call  // the latest call of the handler
 
-	Partial error // see NotePartialCommit
+	Partial error // set if a failed handler has committed a part of its work, see NotePartialCommit
 }
 
 // Call is the part of the state that belongs to one call of the handler. Watermill's Retry makes several calls in one

@@ -9,6 +9,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file has the changes of an attempt's [State]. [Stage] lists the legal changes of the stage.
+//
+// Most methods only note a fact, through update, and cannot fail. A method that is legal only in some states goes
+// through updateIf, and returns [ErrIllegal] in the other states. open and close are the two ends of a call of the
+// middleware or of InTx: [Attempt.Begin] calls open, and [Attempt.End] calls close.
+
 // ErrIllegal is returned for a change that is impossible in the current state.
 var ErrIllegal = errors.New("illegal change of an attempt")
 
@@ -45,6 +51,7 @@ func (s *State) beginCall() {
 	s.resume()
 }
 
+// resume lets a handler that has skipped the message complete it in another call.
 func (s *State) resume() {
 	if s.Stage == Skipped {
 		s.Stage = Handling
@@ -102,6 +109,7 @@ func (a *Attempt) End(r *Result) (claim Claim, err error) {
 	return claim, err
 }
 
+// close applies the result of the call that open has admitted.
 func (s *State) close(r *Result) {
 	by := s.Open
 	s.Open = Nobody

@@ -1,8 +1,13 @@
 // Package batch lets several events of one handler share a transaction, see inbox.WithBatching. [Batches] is a
 // [process.Scheduler], which the inbox attaches to a handler only if that option is set.
 //
-// batches.go queues the events and fills the slots. transaction.go runs one shared transaction. scheduler.go and
-// sizer.go choose the number of slots and the batch size, and budget.go divides the connection pool among the handlers.
+//	batches.go                          the way of one event, in a batch or alone
+//	queue.go, slots.go                  where events wait, and when they start
+//	transaction.go                      one shared transaction; it uses claim.go and collect.go
+//	finish.go, giveup.go, unclaim.go    its end, also if it takes too long or fails
+//	usage.go, locktimeout.go            its limits
+//	scheduler.go, trials.go, sizer.go   the number of slots and the batch size
+//	budget.go                           each handler's share of the connection pool
 //
 // Batches.mu guards the queue, the scheduler and the progress of each batch.
 //
@@ -25,6 +30,14 @@ import (
 // transaction. While there is a free slot, an event is processed at once. Otherwise it waits until a slot becomes free,
 // which then takes a batch of waiting events. So at low load each event has its own transaction. The scheduler sets the
 // number of slots and the batch size. Batches is safe for concurrent use, and has goroutines only while batches run.
+//
+// An event takes these steps on its own goroutine:
+//
+//  1. AwaitTurn gives the call the ticket of its ordering key.
+//  2. Run calls process, and calls it again after a database outage.
+//  3. process puts the event into the queue, and waits. A batch may process the event meanwhile, on the batch's
+//     goroutine. If that batch fails, the event returns to the queue.
+//  4. If the event gets a slot instead of a batch's result, runAlone processes it in a transaction of its own.
 //
 // Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
 // Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
@@ -119,7 +132,7 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 	switch {
 	case err != nil:
 		return attempt.Result{}, err
-	case t.member == nil:
+	case t.member == nil: // the turn is a refusal
 		return attempt.Result{Outcome: attempt.Refused}, nil
 	default:
 		return t.member.Result(), nil

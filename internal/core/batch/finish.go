@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// finish tells the members the result of the transaction.
+// finish is called when the batch's transaction has ended with err. It tells the members their results, tells the
+// scheduler how the batch went, and releases the slot.
 func (r *batch) finish(err error) {
 	r.cancel(errEnded)
 

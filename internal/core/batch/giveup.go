@@ -6,6 +6,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
+// One slow handler must not hold up the other events of its batch. So the batch's goroutine reports each step through
+// advance, which restarts the slot's timer. If a step outlasts the timer, giveUp runs on the timer's goroutine, and the
+// next call of advance fails.
+
 // stage is how far a batch has got.
 type stage uint8
 
@@ -41,10 +45,16 @@ func (r *batch) advanceToSharedWork() error { return r.advance(working, nil) }
 // advanceToCommit is called before the commit.
 func (r *batch) advanceToCommit() error { return r.advance(committing, nil) }
 
-// giveUp ends a batch in which user code takes too long. If a handler is running, the transaction is rolled back
-// without waiting for it, and all other members run alone. During a function of inbox.Batch, the members stay until the
-// function returns, unless they have watchdogs. The watchdogs are paused during the shared call and cannot end it, so
-// each member then runs alone, under its own watchdog.
+// giveUp ends a batch in which a step takes too long, and releases its slot. What becomes of the members depends on the
+// step:
+//
+//   - During the claim, the batch's context is cancelled, and the members stay until the batch has failed.
+//   - During a handler, the batch is disbanded: it is rolled back without waiting for the handler, and all other
+//     members run alone.
+//   - During a function of inbox.Batch, the members stay until the function returns. If they have watchdogs, the batch
+//     is disbanded instead. The watchdogs are paused during the shared call and cannot end it, so each member then runs
+//     alone, under its own watchdog.
+//   - During the commit, the batch continues.
 func (r *batch) giveUp() {
 	running, reached := r.cancelUnlessCommitting()
 	if reached == committing { // the commit may hang on a host that has vanished, so other events get the slot

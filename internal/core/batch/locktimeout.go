@@ -10,10 +10,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Batches lock rows in arbitrary order, and PostgreSQL looks for a deadlock only after a second, so batches get a lock
-// timeout. SQL can suppress the resulting error, for example with EXCEPTION WHEN OTHERS, and thereby drop a write that
-// would have succeeded outside a batch. The server keeps no trace of that. So all of the user's code is timed, and a
-// batch is rolled back if any call lasted long enough for the timeout to expire.
+// Batches lock rows in arbitrary order, so they can deadlock. PostgreSQL looks for a deadlock only after a second, so
+// its batches get a shorter lock timeout. chooseLockTimeout picks that timeout from the handler's recent [contention].
+//
+// The timeout brings a risk. SQL can suppress its error, for example with EXCEPTION WHEN OTHERS, and thereby drop a
+// write that would have succeeded outside a batch. The server keeps no trace of that. So withinLockTimeout times all of
+// the user's code, and a batch is rolled back if any call lasted long enough for the timeout to expire.
 
 const (
 	minLockTimeout   = 25 * time.Millisecond
@@ -106,8 +108,9 @@ func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool
 	return min(max(c.floor, 2*expected), maxLockTimeout)
 }
 
-// forBatchFunc returns the timeout for a function of inbox.Batch, or 0 for none. Such a function can lock its rows
-// in order, and may outlast any timeout in every batch.
+// forBatchFunc returns the timeout for a function of inbox.Batch, or 0 for none. Such a function can lock its rows in
+// order, and may outlast any timeout in every batch. So it gets no timeout before the first conflict, or where handlers
+// would get the longest timeout.
 func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
 	const besideOtherBatches = false
 

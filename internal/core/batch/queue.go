@@ -10,6 +10,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
+// Batches.waiting is the queue of one handler's events. An event's goroutine joins it in enqueueAndWait, and then
+// sleeps. Whenever a slot is free, fillSlots calls takeWaiters, which moves the next events from the queue to
+// Batches.running. Each waiter finally gets one turn: the result of its batch, a slot in which to run alone, or a
+// refusal.
+
 // waiter is an event that waits for its turn, and then for the end of its transaction.
 type waiter struct {
 	call     *process.Call

@@ -2,9 +2,15 @@ package batch
 
 import "time"
 
-// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the
-// size. The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was
-// faster than the incumbent in the periods before and after.
+// scheduler chooses the batch size and the number of concurrent transactions for one handler. [Batches] asks plan for
+// both numbers, and reports each transaction through begin and end.
+//
+// The answer of plan depends on the active [strategy] and on the [sizer], which limits the size. With 16 connections
+// and 160 events in flight, for example, narrow runs 4 batches as large as the sizer allows, wide runs 16 batches of up
+// to 10 events, and single runs 16 events alone.
+//
+// The best strategy is found by experiment. This file measures the throughput in periods. At the end of each period,
+// endPeriod in trials.go may activate another strategy.
 //
 // A scheduler reads no clock and is not safe for concurrent use.
 type scheduler struct {
@@ -12,11 +18,13 @@ type scheduler struct {
 	connections int  // the connections that the last call of plan was allowed
 	observed    bool // a transaction has finished
 
-	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
+	// active is the strategy in use, incumbent is the best strategy so far, and challenger is the strategy on trial.
+	// All three are equal, except during a trial and the period after it.
+	active, incumbent, challenger strategy
 	records                       [strategies]record
-	period                        tally // the active strategy's results in this period
-	periodStart                   time.Duration
-	round                         int // the slots in use when the period began
+	period                        tally         // the active strategy's results in this period
+	periodStart                   time.Duration // the busyTime at which this period began
+	round                         int           // the slots in use when the period began
 
 	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks,
 	// and one round of new transactions have ended.
@@ -26,19 +34,19 @@ type scheduler struct {
 
 	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
 	busyTime     time.Duration
-	running      int
-	runningUnder [strategies]int
-	advancedAt   time.Time
+	running      int             // the open transactions
+	runningUnder [strategies]int // the open transactions, by the strategy that has started them
+	advancedAt   time.Time       // when busyTime was last brought up to date
 }
 
 // strategy is a way to spread events over transactions.
 type strategy int
 
 const (
-	narrow strategy = iota // a few large batches: best when processors are the limit
-	wide                   // a batch on every connection: best when round trips are the limit
-	single                 // an event on every connection: best when batches wait for each other's locks
-	strategies
+	narrow     strategy = iota // a few large batches: best when processors are the limit
+	wide                       // a batch on every connection: best when round trips are the limit
+	single                     // an event on every connection: best when batches wait for each other's locks
+	strategies                 // the number of strategies
 )
 
 const (
@@ -143,7 +151,7 @@ func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
 		return connections, 1
 	case s.active == narrow && s.allowsLargeBatches():
 		return min(narrowSlots, connections), s.sizer.size(max(s.sizer.narrowTime, s.sizer.fastestCall))
-	default:
+	default: // wide, or narrow with a handler that is too slow for it
 		perConnection := (inFlight + connections - 1) / connections
 
 		return connections, max(1, min(size, perConnection))

@@ -24,6 +24,10 @@ const (
 )
 
 // sizer estimates the best batch size from the handler's speed, failures, lock conflicts and savepoints.
+//
+// observe updates the estimates after each transaction, and size returns the lowest of the limits that follow from
+// them. For example, calls of 1 ms allow 75 events (targetHold). If 1% of the calls fail, at most 14 events remain
+// (maxRepeated). If each call also sets 7 savepoints, at most 9 remain (maxSubtransactions).
 type sizer struct {
 	maxSize int
 
@@ -60,6 +64,7 @@ func (s *sizer) size(callTime float64) int {
 	return max(1, int(size))
 }
 
+// observe learns from a finished transaction, which the strategy under has started.
 func (s *sizer) observe(under strategy, o observation) {
 	s.subtransactions = max(s.subtransactions, float64(o.subtransactions))
 

@@ -6,11 +6,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
-// slot is the right to run one transaction. It is released when the transaction ends or takes too long.
+// slot is the right to run one transaction. fillSlots creates slots for waiting events, up to the number that plan
+// allows. It is called whenever an event arrives or may have become ready, and whenever a slot is released.
+//
+// A slot is released when its transaction ends, or when its timer fires because the transaction takes too long. In the
+// second case the transaction may continue, but it no longer keeps other events waiting.
 type slot struct {
-	admission admission
-	timer     *time.Timer
-	freed     bool
+	admission admission   // identifies the transaction to the scheduler
+	timer     *time.Timer // fires after Timing.Slot
+	freed     bool        // the slot is released
 }
 
 // fillSlots starts waiting events in the free slots.
@@ -82,8 +86,8 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 	return len(b.waiting) < usualSize*3/4-1
 }
 
-// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may
-// start.
+// abandon is called when a call has exceeded inbox.WithHandlerTimeout, and its handler may never return. The call's
+// slot times out now, and the event's next attempt may start.
 func (b *Batches) abandon(c *process.Call) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -104,6 +108,8 @@ func (b *Batches) release(s *slot) {
 	b.releaseLocked(s, observation{})
 }
 
+// releaseLocked releases a slot, tells the scheduler how its transaction went, and starts waiting events. If the slot
+// times out, releaseLocked is called twice: first with an empty observation, and again when the transaction ends.
 func (b *Batches) releaseLocked(s *slot, o observation) {
 	s.timer.Stop()
 

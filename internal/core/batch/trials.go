@@ -2,6 +2,18 @@ package batch
 
 import "time"
 
+// The scheduler finds the fastest strategy by trials. Now and then a challenger runs for one period, between two
+// periods of the incumbent:
+//
+//	period  active      at its end, endPeriod
+//	1       incumbent   notes the incumbent's rate, and activates a challenger whose trial is due (startDueTrial)
+//	2       challenger  notes the challenger's rate, and activates the incumbent again
+//	3       incumbent   compares the challenger with the mean of periods 1 and 3, and adopts the winner (judgeTrial)
+//
+// A challenger that loses pauses for long enough that its trials cost about trialBudget of the throughput. If a trial
+// of 200 ms was 10% slower, it has lost 20 ms, so the next trial follows after 2 s at the earliest.
+
+// endPeriod chooses the strategy for the next period.
 func (s *scheduler) endPeriod() {
 	s.sizer.relax(s.period.batches > 0)
 

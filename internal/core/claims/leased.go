@@ -18,7 +18,8 @@ type Leased struct {
 	Ordered bool // completing the message makes another message due, so the transaction cannot delete it
 }
 
-// Claim implements [process.Claimer].
+// Claim implements [process.Claimer]. Normally the first statement claims the event. If it does not, either the lease
+// is lost, or the event's record is no longer as it was when the message was stored. The further steps find out which.
 func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, error) {
 	ledger := m.DB().Ledger
 	event := m.Call.Event

@@ -6,6 +6,10 @@ import "maps"
 //
 // Only a message tells which subscription belongs to which handler. So a handler that stops without any message stays
 // listed while a subscription that could be its own is still waiting for a first message.
+//
+// For example, a router starts the handlers A and B as subscriptions 1 and 2. Both handlers are listed with false. A
+// message for A on subscription 2 turns A to true. If subscription 1 then ends without a message, no subscription is
+// left that could belong to B, so B is no longer listed.
 func (rs *Routers) Handlers() map[string]bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

@@ -7,6 +7,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
+// router follows one Watermill router that has the plugin. Watermill does not announce a router's start or end, so the
+// decorated subscribers report each subscription:
+//
+//  1. The first call of begin starts the background work, which waits until the router is running.
+//  2. assign links a subscription to its handler at the first message, see [Routers.Handlers].
+//  3. The last call of end waits for the router's messages, and stops the work. The subscription's channel stays open
+//     meanwhile, so the router's Run does not return before that.
 type router struct {
 	*message.Router
 
@@ -21,7 +28,7 @@ type router struct {
 }
 
 type subscription struct {
-	number  int
+	number  int    // 1 for the first subscription of its router
 	handler string // "" until the first message
 }
 

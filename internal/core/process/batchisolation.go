@@ -8,6 +8,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
+// At REPEATABLE READ, the default of MySQL and MariaDB, the later members of a batch would read from the snapshot of
+// the first member. Unless the user has set a level, a batch therefore gets another level, according to what its
+// handler has done so far:
+//
+//	the handler                        its batches
+//	does not read                      run at SERIALIZABLE, which then adds no locks
+//	reads, and needs no gap locks      run at READ COMMITTED
+//	reads, and needs gap locks         are given up, and its events run alone
+//
+// chooseBatchIsolation sets the level before a batch. learnForBatches collects the facts after each transaction, and
+// decides when to give up batches.
+
 // chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
 // snapshot of the first. It asks for the server's level once per consumer.
 func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {

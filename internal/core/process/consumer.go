@@ -13,15 +13,17 @@ type consumer struct {
 	// guarded is set if the handler continues after failed statements. Each statement then gets a savepoint.
 	guarded         atomic.Bool
 	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
-	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
+	serverIsolation atomic.Pointer[sql.IsolationLevel] // the server's default; nil until a batch has asked for it
 
-	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
+	// These fields decide at which isolation level the handler's batches run on MySQL, and whether it gets batches at
+	// all. hasUnseenBatches only keeps a log line from being repeated. See learnForBatches.
+	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool
 
 	// turn is how long the handler's goroutines wait for each other's transactions, as a time.Duration.
 	turn                atomic.Int64
 	publishes           atomic.Bool  // the handler has used inbox.Publisher
-	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
-	hasDeadlocked       atomic.Bool  // see deadlockWatch
+	outlastsIdleLimit   atomic.Bool  // the server has ended an idle transaction, see learnIdleLimit
+	hasDeadlocked       atomic.Bool  // a rollback has freed the handler from a deadlock, see deadlockWatch
 	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
@@ -42,7 +44,8 @@ func (p *Processor) consumerOf(c *Call) *consumer {
 func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
 
 // cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a
-// savepoint. Omitting savepoints again risks one failed batch, which wastes far fewer calls.
+// savepoint. Otherwise batches omit the savepoints of the handler's own transactions. Omitting them again risks one
+// failed batch, which wastes far fewer calls.
 const cautiousCalls = 1000
 
 // learnSavepoints records how a successful call has used savepoints. Failed calls do not count. A failing handler ends

@@ -10,6 +10,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 )
 
+// On MySQL and MariaDB, a handler's transaction can read from a snapshot that is older than what the same statement
+// would see on a pool. Package session detects that, and names the isolation level that the handler needs. This file
+// remembers that level for the consumer, and begins its later transactions there. batchisolation.go has the rules for
+// batches.
+
 // txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
 // and otherwise sql.LevelDefault.
 func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {

@@ -11,6 +11,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A server ends a transaction that stays idle for longer than the idle limit. A handler that is only slow must not lose
+// its transaction in that way, so the inbox pings the connection while the handler runs.
+//
+// A handler that has the sql.Tx itself can prevent the pings. If the server then ends its transaction, learnIdleLimit
+// notes that, the handler runs again, and the consumer's later transactions lift the limit.
+
 // pingsPerIdleLimit is more than 1, because a ping is omitted while the connection is busy.
 const pingsPerIdleLimit = 4
 
@@ -31,7 +37,7 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	t.handler = bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Event: t}
 	t.Session.RecogniseOwner(&t.handler)
 
-	t.pings.Start(pingInterval(db.Settings.Idle), func() bool {
+	t.pings.Start(pingInterval(db.Settings.Idle), func() bool { // the pings continue while this function returns true
 		t.ping()
 
 		return !t.checkForDeadlock()

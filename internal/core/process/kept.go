@@ -9,13 +9,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
+// A handler's messages must go out only if its transaction commits. So inbox.Publisher does not publish them, but gives
+// them to [Member.Keep]. [Member.PrepareCommit] stores them with the event, and package relay publishes them after the
+// commit. If a part of the handler's work is rolled back to a savepoint, the messages of that part are dropped.
+
 // keptMessages are the messages that a handler has given to inbox.Publisher. Member.mu guards them.
 type keptMessages struct {
 	publications []wire.Publication
 	goroutines   []string // the goroutine that made each publication while an InTx was running
-	runningInTx  int
-	abandoned    bool  // see [Member.Abandon]
-	failure      error // why the transaction must not be committed
+	runningInTx  int      // the calls of inbox.InTx that are running inside the handler
+	abandoned    bool     // see [Member.Abandon]
+	failure      error    // why the transaction must not be committed
 }
 
 // Keep implements [publish.Keeper]. If the handler has returned, Keep waits for the end of the transaction. After

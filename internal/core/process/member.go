@@ -21,6 +21,14 @@ import (
 
 // Member is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can
 // reach are safe for concurrent use.
+//
+// The transaction's goroutine takes a member through these steps:
+//
+//  1. The claim sets Outcome. The next two steps follow only if the outcome is Claimed.
+//  2. RunHandler calls the user's code. The member is open from Grant to Revoke, and only then may that code use the
+//     transaction, through Scope, SQL, SQLX or Raw.
+//  3. PrepareCommit stores the handler's messages, and CheckOpen makes sure that the transaction can be committed.
+//  4. After the end of the transaction, Result says what has become of the event.
 type Member struct {
 	Call *Call
 
@@ -35,7 +43,7 @@ type Member struct {
 
 	transaction *Transaction
 	scope       *session.Scope // set when the transaction begins
-	guarded     bool           // see settings
+	guarded     bool           // each statement gets a savepoint, see settings
 	steps       *stopwatch
 	succeeded   atomic.Bool // the handler has returned no error, so outputs.Returned is final
 

@@ -7,6 +7,9 @@ import (
 	"maps"
 )
 
+// Two features undo a part of a handler's work, while its transaction continues: inbox.InTx inside a handler uses
+// InSavepoint, and package chain uses Checkpoint for a Retry middleware that runs inside the transaction.
+
 // InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
 // and AfterCommit functions are dropped.
 func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
@@ -48,7 +51,8 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 }
 
 // Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the messages, AfterCommit
-// functions and Once names added since. The savepoint lasts until the transaction ends or its level is used again.
+// functions and Once names added since. level is the nesting depth of the caller's Retry. The savepoint lasts until the
+// transaction ends or its level is used again.
 func (m *Member) Checkpoint(level int) (restore func() error, err error) {
 	rollBack, err := m.transaction.Session.Checkpoint(level)
 	if err != nil {

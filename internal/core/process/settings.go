@@ -21,13 +21,17 @@ type settings struct {
 	rolledBack bool // a deadlockWatch has ended an earlier transaction
 }
 
-// adaptSettings changes the settings of a call after its transaction t has failed, and reports whether other settings
-// may help.
+// adaptSettings changes the settings of a call after its transaction t has failed, and reports whether the transaction
+// is to be repeated. It looks for these causes, in this order:
 //
-// The handler may have caught an error, such as a unique violation, and continued although PostgreSQL had aborted the
-// transaction. Or it may have read from a snapshot that is too old, see [session.IsolationError].
+//  1. The transaction was ended without any fault of the handler, see wasCutShort. The settings need no change.
+//  2. The handler's goroutines have overlapping transactions. They get longer turns.
+//  3. The handler has caught an error, such as a unique violation, and has continued although PostgreSQL had aborted
+//     the transaction. Its statements get guards, which are savepoints.
+//  4. The handler may have read from a snapshot that is too old, see [session.IsolationError]. It gets another
+//     isolation level.
 func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
-	if t.Session == nil {
+	if t.Session == nil { // the transaction has not begun
 		return false
 	}
 

@@ -41,6 +41,10 @@ const (
 // Recovery is gradual, like TCP's slow start, so that a relapse costs one or two transactions and not all that were
 // waiting. The throttle only delays transactions, and no guarantee depends on it. Its zero value is open. It is safe
 // for concurrent use.
+//
+// For example, three conflicts in a row raise the debt to 30. The next 16 transactions then run one at a time, and the
+// debt is set to 20. If 20 further transactions end without a conflict, the throttle is open again. If the debt exceeds
+// 20 before that, the next serial phase has 32 transactions.
 type throttle struct {
 	// running counts the permits that a serial transaction waits for. After a stall, a new counter replaces it.
 	running atomic.Pointer[atomic.Int32]

@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// Two options limit a call. inbox.WithHandlerTimeout limits the whole attempt, through the attempt's watchdog.
+// inbox.WithTxTimeout limits each transaction, through the transaction's context.
+
 // CheckTimeout returns an error if the attempt has exceeded inbox.WithHandlerTimeout. No transaction may begin then:
 // the next attempt may be running, and a message that was not stored has no lease to fence this attempt.
 func (c *Call) CheckTimeout() error {
@@ -52,7 +55,7 @@ func (c *Call) explainTimeout(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 }
 
-// Values is a context that looks values up in Of, and then in Context.
+// Values is a context with the deadline and the cancellation of Context. It looks values up in Of, and then in Context.
 type Values struct {
 	context.Context
 	Of context.Context

@@ -10,8 +10,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
-// handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing
-// about them, because a Timeout middleware ends that context before the router publishes.
+// handover is a delivery whose returned messages are on their way to the router. The router publishes them after the
+// middleware has returned, so the relay has to learn the result afterwards. It does so in one of two ways:
+//
+//   - If the inbox has wrapped the router's publisher, that publisher calls the function that handOver registers.
+//   - Otherwise the method answer infers the result from the router's ack or nack.
+//
+// The end of the delivery's context says nothing about the messages, because a Timeout middleware ends that context
+// before the router publishes.
 type handover struct {
 	msg       *message.Message // the delivered message; never acked or nacked if it is a middleware's copy
 	returned  []*message.Message
@@ -23,7 +29,8 @@ type handover struct {
 	withError bool
 }
 
-// handOver arranges for the relay to learn whether the router publishes the returned messages.
+// handOver arranges for the relay to learn whether the router publishes the returned messages. withError says that the
+// caller returns them together with an error.
 func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
 	topic := d.routerTopic()
 	if topic == "" && !d.hasInboxSubscriber() { // nobody needs a result, so the caller's messages stay untouched

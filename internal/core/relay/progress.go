@@ -15,30 +15,39 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// progress is what this process knows about the outputs of one commit.
-//
-// The deliveries of an event take turns at publishing, see takeTurn. The stamp of the outputs tells their commit from
+// progress is what this process knows about the outputs of one commit. The stamp of the outputs tells their commit from
 // another commit of the same event.
+//
+// The field left begins with all outputs, and shrinks as they are published:
+//
+//   - noteKept removes the messages of inbox.Publisher, after each call that the relay has made.
+//   - noteResult removes the returned messages if the router's publisher reports a success. Only publishers that the
+//     inbox has wrapped report.
+//   - readAnswer removes the returned messages if the router has taken them and acked. Nothing announces the ack, so
+//     code calls readAnswer before it relies on a progress.
+//
+// Each change that the database needs increments changes, and [Relay.Save] later catches up. The deliveries of an event
+// take turns at publishing, see takeTurn. The callers of all methods hold Relay.mu.
 type progress struct {
 	event  store.Event
 	shard  *store.DB // nil: the event's shard key decides
 	leased bool      // the subscriber deletes the row once nothing is left
 
-	left      wire.Outputs // the messages that must stay saved; they are replaced, but never changed
+	left      wire.Outputs // the messages that must stay saved; the slices are replaced, but never changed in place
 	lastError string
 
 	turn     chan struct{} // closed when the delivery that is publishing has finished; nil if none is
 	handover *handover     // nil unless the router has the returned messages
 	withheld bool          // the last delivery was acked, but the router had not taken its returned messages
 
-	turnAt, calledAt time.Time // when the latest turn and the latest call of a publisher began
-	callLimit        time.Duration
-	isResending      bool // Inbox.Run has taken the latest turn
+	turnAt, calledAt time.Time     // when the latest turn and the latest call of a publisher began
+	callLimit        time.Duration // how long that call may take
+	isResending      bool          // Inbox.Run has taken the latest turn
 
 	backoff time.Duration // the pause before the router gets failed messages again; guarded by the turn
 
-	changes, saved int // the numbers of changes made and of changes written to the database
-	usedAt         time.Time
+	changes, saved int       // the numbers of changes made and of changes written to the database
+	usedAt         time.Time // decides when the progress is forgotten
 }
 
 // errNotReturned is the stored error if the router's publisher does not report its own error to the inbox.
@@ -64,7 +73,8 @@ func (r *Relay) withLock(fn func()) {
 	fn()
 }
 
-// update changes a progress, which may have been forgotten meanwhile.
+// update calls change under the lock, and has p saved. If p was forgotten meanwhile, update remembers it again, unless
+// another progress has taken its place.
 func (r *Relay) update(p *progress, change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,7 +173,7 @@ func (p *progress) noteResult(result publish.Result) {
 		// that an earlier version has stored, or while a delivery has the turn.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
 		p.dropReturned()
-	case p.left.Routed == nil:
+	case p.left.Routed == nil: // save the failed call, so that Inbox.Run can repeat it
 		p.left.Routed = &result.Publication
 		p.left.Returned = publish.WithAddedMetadata(p.left.Returned, result.Messages)
 		p.changes++

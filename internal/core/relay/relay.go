@@ -3,12 +3,18 @@
 // from the database, so that no duplicate sends them again.
 //
 //	relay.go     one delivery of an event publishes what is left of its outputs
+//	delivery.go  the caller's description of that delivery
+//	row.go       how outputs are stored
 //	progress.go  what this process knows beyond the database: which messages are sent, and who is publishing
+//	turn.go      the deliveries of an event publish one at a time
 //	handover.go  what the router's answer says about the returned messages
-//	save.go      writes that knowledge a few times a second, for all events at once
+//	save.go      writes the progress a few times a second, for all events at once
 //	resend.go    Inbox.Run publishes the messages for which no delivery comes
 //	owner.go     which process does that
 //	blocks.go    which messages wait behind a failed message
+//
+// An event has two kinds of outputs. Kept messages are those that the handler has given to inbox.Publisher, and the
+// relay publishes them itself. Returned messages are the handler's result, which only the router can publish.
 //
 // The database always has a superset of the unpublished messages, and so does each process. Losing either side's
 // progress therefore repeats a message, and never loses it.
@@ -48,9 +54,15 @@ type Relay struct {
 	warned       bool
 }
 
-// Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they
-// have a recipient and are still unpublished; it does so even with an error, unless they would overtake a message of
-// their topic.
+// Publish is called after an event's commit, and again for each duplicate that finds saved outputs. It takes three
+// steps:
+//
+//  1. takeTurn waits for any other delivery of the event in this process, and says which outputs are left.
+//  2. publishKept publishes the kept messages.
+//  3. handOver prepares the returned messages, which the caller then passes to the router.
+//
+// Publish returns the handler's returned messages if they have a recipient and are still unpublished. It does so even
+// with an error, unless they would overtake a failed message of their topic.
 func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
 	p, left, isFirst := r.takeTurn(ctx, d)
 
@@ -91,9 +103,12 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	return returned, err
 }
 
-// publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call.
-// Inbox.Run also repeats the router's failed call. A delivery leaves that call to its router, so that an error does not
-// reach Retry or a PoisonQueue. publishKept skips the destinations in failed, and adds the destinations that fail.
+// publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call. It skips
+// the destinations in failed, and adds the destinations that fail. A call stays saved if it was skipped, has failed, or
+// is a reply.
+//
+// If the router has failed to publish the returned messages, outputs.Routed has that call. Only Inbox.Run repeats it
+// here. A delivery leaves that call to its router, so that an error does not reach Retry or a PoisonQueue.
 func (r *Relay) publishKept(
 	ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures,
 ) (err error) {
@@ -141,9 +156,12 @@ func (r *Relay) publishKept(
 	return err
 }
 
-// beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a
-// thirtieth of it for each further message, but not before the handler's deadline. It returns 0 for the first attempt
-// of a handler without a deadline, whose publisher may be waiting for a slow receiver.
+// beginCall notes that a publisher gets messages, and returns the time limit of that call. The limit is Timing.Send and
+// a thirtieth of it for each further message, so by default three messages get 32 s. It does not end before the
+// handler's deadline.
+//
+// beginCall returns 0, which means no limit, for the first attempt of a handler without a deadline, whose publisher may
+// be waiting for a slow receiver.
 func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) time.Duration {
 	const share = 30
 

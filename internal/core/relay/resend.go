@@ -29,12 +29,16 @@ const (
 
 // Run publishes the outputs that have waited in vain for a redelivery, until ctx ends. It runs in every process,
 // because the process that does the upkeep may lack the publishers.
+//
+// Run makes a pass every few seconds. A pass reads the due outputs of each shard in pages (resendShard), and publishes
+// those for which this process is responsible (resend). After a publisher's failure, later outputs for the same
+// destination wait, see [blocks]. While passes keep failing, one pass per Timing.Overtake begins without blocking.
 func (r *Relay) Run(ctx context.Context) {
 	defer r.Save()
 
 	owner := identity.Key(uuid.New())
-	failing := false
-	blockingSince := time.Now()
+	failing := false            // a publisher has failed in the previous pass
+	blockingSince := time.Now() // since when failures have been blocking later outputs without a break
 
 	for {
 		store.Sleep(ctx, r.DB.Timing.Resend/passesPerDelay)
@@ -78,7 +82,7 @@ func (r *Relay) Run(ctx context.Context) {
 type pass struct {
 	*Relay
 
-	owner       identity.Key
+	owner       identity.Key         // identifies this process in the leases, see keepLease
 	leasedUntil map[string]time.Time // by consumer
 	skipped     map[string]bool      // the consumers that another process has leased
 

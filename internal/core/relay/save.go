@@ -15,6 +15,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
+// Publishing changes only the progress in memory. A timer writes the progress of all events to the database a few times
+// a second, so that no event needs a second transaction of its own:
+//
+//  1. unsavedChanges copies the progress that the database lacks.
+//  2. groupByShard finds the database of each change.
+//  3. write deletes the rows whose messages are all published, and replaces the other rows with what is left.
+//  4. forgetOldProgress frees the memory. The timer stops when no progress remains.
+//
+// If the process dies before a save, the rows stay as they were, and their messages are published again.
+
 const (
 	// shortMemory is how long a saved success is remembered, for a duplicate that has read the row before it was
 	// deleted.
@@ -255,8 +265,9 @@ func (r *Relay) noteSave(err error) {
 	}
 }
 
-// forgetPoisonCopies deletes the records of published poison copies, which would look like handled events. After an
-// error, the records stay until the retention deletes them.
+// forgetPoisonCopies deletes the records of published poison copies, which would look like handled events. A poison
+// copy is a dead letter's message for the poison topic, saved as the output of an event of its own. After an error, the
+// records stay until the retention deletes them.
 func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) {
 	for _, c := range changes {
 		if !c.left.IsEmpty() || !identity.IsPoisonCopy(c.event.Event) {

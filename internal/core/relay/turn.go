@@ -11,9 +11,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// A duplicate can arrive while the first delivery of its event is still publishing. Both would send the same messages,
+// so the deliveries in one process take turns. A delivery has the turn from takeTurn to endTurn. If it has passed
+// returned messages to the router (a handover), the next delivery also waits for the router's answer.
+//
+// The next delivery brings the outputs that it has read from the database, where another process may have recorded
+// progress too. If this process has b, c and d left to publish, and the database has a and d, then only d is left.
+
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of
-// them. isFirst reports that left consists of the messages of d.Outputs, and not of the messages that an earlier
-// delivery has left in memory. If the other delivery makes no progress, both publish.
+// them. If the other delivery makes no progress, both publish. The caller must call endTurn.
+//
+// isFirst reports that left consists of the messages of d.Outputs, and not of the messages that an earlier delivery has
+// left in memory.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

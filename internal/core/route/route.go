@@ -48,6 +48,10 @@ func (r *Statements) owns(db *store.DB) bool {
 }
 
 // routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
+//
+// If the position has a member, its statements join the member's transaction, or fail if the handler has returned.
+// Without a member, they run on the pool, or fail if the attempt is over. OnWrite reports the writes that are likely
+// mistakes.
 func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error) {
 	member := process.MemberAt(p)
 	nesting := p.Attempt.Nesting()
