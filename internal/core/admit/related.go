@@ -74,8 +74,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (*a
 
 	setup := attempt.Setup{DB: a.DB, Event: event}
 
-	// The call runs inside the dispatched attempt, unless the message has since passed through an in-memory Pub/Sub.
-	// The handler's timeout then covers this call too, also if the call gets a new attempt below.
+	// A call that runs inside the dispatched attempt shares that attempt's timeout, even if it gets a new attempt
+	// below. A message that has passed through an in-memory Pub/Sub is no longer inside the dispatched attempt.
 	_, runsInDispatched := position.Dispatched()
 	if runsInDispatched {
 		dispatched.Source.NoteTransactional()
