@@ -4,7 +4,8 @@ import (
 	"sync"
 )
 
-// consumerLabels limits the number of values of the label consumer.
+// consumerLabels maps consumers to values of the label "consumer". The first max consumers get their own value, and all
+// later consumers share one value, which limits the number of series. It is safe for concurrent use.
 type consumerLabels struct {
 	max   int
 	onNew func(label string) // called for each new label
@@ -16,6 +17,7 @@ type consumerLabels struct {
 // other is the label of consumers beyond the limit.
 const other = "other"
 
+// of returns a consumer's label, and assigns it if the consumer is new.
 func (c *consumerLabels) of(consumer string) string {
 	c.mu.RLock()
 	label, ok := c.known[consumer]

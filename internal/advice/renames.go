@@ -11,7 +11,8 @@ import (
 const maxReaders = 1024
 
 // Renames detects a consumer that is still in use although it is also the former name of another consumer of the same
-// source. The zero value is ready to use, and is safe for concurrent use.
+// source. For example, "billing" was renamed to "invoices", but a handler named "billing" still reads the same topic.
+// The zero value is ready to use, and is safe for concurrent use.
 type Renames struct {
 	roles   sync.Map // *atomic.Uint32 by reader
 	readers atomic.Int64

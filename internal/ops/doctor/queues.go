@@ -43,6 +43,7 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 	return findings, err
 }
 
+// findOverdue returns the first message of each queue that seems unserved, and the names of the paused consumers.
 func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused []string, err error) {
 	overdue, err = store.Gather(ctx, d.DB, func(tx *store.Tx) ([]identity.Key, error) {
 		return d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter)

@@ -19,6 +19,7 @@ const (
 	purgeSilence = 90 * 24 * time.Hour
 )
 
+// checkUpkeep reads the passes that the upkeep has recorded for its duties (its periodic tasks), and judges them.
 func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
 	return store.Query(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) {
 		now, err := d.DB.Upkeep.Clock(ctx, tx)

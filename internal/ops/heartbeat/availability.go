@@ -9,7 +9,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Availability is the evidence from which Inbox.Health judges a consumer.
+// Availability is the evidence from which Inbox.Health judges a consumer. [Snapshot.Availability] derives it from the
+// heartbeats in three steps:
+//
+//  1. It lists the consumers that should be running.
+//  2. For each consumer, availabilityOf sorts the processes that run it into ready, unready and ended processes.
+//  3. noteRestartLoop looks for processes that keep dying soon after their start. A new process then looks ready, but
+//     is likely to die too.
 type Availability struct {
 	Ready, Unready, Ended    []Run      // the consumer's processes; Ended has the latest end first
 	LastSuccess, LastFailure store.Time // the latest times across these processes
@@ -63,9 +69,11 @@ func (s Snapshot) Availability() map[string]Availability {
 	return all
 }
 
-// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor: a later process of the
-// same program. A process that has long run beside p is no successor, because it may do other work: all roles of a
-// binary, and all binaries from "go build main.go", have the same Program.
+// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor.
+//
+// A successor is a process of the same program that started later than p. However, a process that ran beside p for
+// steadyAfter or longer is no successor, because it may do other work: all roles of a binary, and all binaries from "go
+// build main.go", have the same Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
 	isSuccessor := func(other Process) bool {
 		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
@@ -135,9 +143,13 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 	return a
 }
 
-// noteRestartLoop counts the processes that have fallen silent since a process was last steady (see [Beat.isSteady]).
-// minRestarts such processes are a restart loop, unless a live process is steady or has lived more than twice as long
-// as each of them. During a loop, no process counts as ready.
+// noteRestartLoop detects a restart loop, during which no process counts as ready. since is the time at which,
+// according to the roster, a process was last steady (see [Beat.isSteady]).
+//
+// A loop consists of at least minRestarts processes that have fallen silent since any process was last steady. It is
+// over when a live process is steady, or has lived more than twice as long as each of them. For example, after three
+// processes that each died within 20 seconds, the fourth counts as ready after its first success, or after about 40
+// seconds.
 func (a *Availability) noteRestartLoop(since store.Time) {
 	live := slices.Concat(a.Ready, a.Unready)
 	for _, r := range slices.Concat(live, a.Ended) {

@@ -31,14 +31,16 @@ type Beat struct {
 	Recent    map[string]Series        `json:"recent,omitempty"`    // counts not yet in the consumers' documents
 	Failing   []FailingEvent           `json:"failing,omitempty"`
 
-	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
-	// ListsAll reports that Consumers is complete. While some handler has had no message, Topics has the announced
-	// subscriptions, see [Process.runOf].
-	ListsAll bool                 `json:"lists_all,omitempty"`
-	Topics   map[string]Readiness `json:"topics,omitempty"` // by printable name
+	OnDemand bool `json:"on_demand,omitempty"` // any message may bring a new consumer, as with WithConsumer
+	// ListsAll reports that Consumers is complete. The middleware learns a consumer's name only from a message, so a
+	// handler that has had no message may be missing.
+	ListsAll bool `json:"lists_all,omitempty"`
+	// Topics has the subscriptions that the presets have announced, by printable topic, while a consumer may be
+	// missing. Readers use them to guess which consumers the process runs, see [Process.runOf].
+	Topics map[string]Readiness `json:"topics,omitempty"`
 
-	Handlers   []string       `json:"handlers,omitempty"`   // see [Tracker.HandlerNames]
-	Publishing []identity.Key `json:"publishing,omitempty"` // see [Tracker]
+	Handlers   []string       `json:"handlers,omitempty"`   // the running handlers of routers with inbox.Plugin
+	Publishing []identity.Key `json:"publishing,omitempty"` // events that have been publishing outputs for a while
 }
 
 // Name describes the process for people.
@@ -138,6 +140,9 @@ func (s ConsumerState) NotReady() string {
 
 // follow sets the state's times by comparing its counts with the previous heartbeat, so that handlers need not record
 // times. It returns the increase of the counts.
+//
+// For example, after failures at 10:00, 10:05 and 10:05:30 without a success, FirstFailure is 10:00, and LastFailure is
+// 10:05:30. FailingSince is 10:05, because it restarts after a pause of more than maxRepeatPause.
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess = previous.LastSuccess

@@ -13,13 +13,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Consumer has the counters of one consumer. It is safe for concurrent use.
+// Consumer has what this process knows about one consumer: its counters, running attempts and subscriptions, and a
+// message that is stuck. Handlers update it, and the [Writer] reads it with observe and ready for each heartbeat. It is
+// safe for concurrent use.
 type Consumer struct {
 	Succeeded, Failed, Duplicates atomic.Int64
 	Failures                      Failures
 
 	isHandler bool // the consumer is a handler of a router with inbox.Plugin
 
+	// A probe says whether a subscription can receive messages. A subscriber of the inbox passes its probe to
+	// Subscribe. If the middleware is used alone, the probe comes from a message's context instead.
 	probe    atomic.Pointer[readiness.Probe] // the subscription's probe, if the middleware is used alone
 	isProbed atomic.Bool                     // probe is up to date, so messages need not be searched
 
@@ -44,8 +48,9 @@ type Attempt struct {
 	earlierSuccesses int64 // the consumer's successes when the attempt began
 }
 
-// Begin notes the beginning of an attempt. stored means that no message of the broker waits for its end. queued has
-// its waits behind other handlers. The caller must call End once.
+// Begin notes the beginning of an attempt. stored means that the attempt is at a stored message, so that the broker
+// does not wait for its end. queued measures how long the attempt waits behind other handlers. The caller must call End
+// once.
 func (c *Consumer) Begin(eventID string, stored bool, queued *QueueTime) Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,8 +85,9 @@ func (a Attempt) End() {
 	delete(a.consumer.running, a)
 }
 
-// lasted returns the attempt's duration so far. The wait behind other handlers does not count if the consumer has had a
-// success meanwhile. Without a success, other consumers may be starving it.
+// lasted returns the attempt's duration so far. If the consumer has had a success meanwhile, the time spent waiting
+// behind other handlers is an ordinary backlog, and is left out. Without a success that time counts, because other
+// consumers may be starving this consumer.
 func (a Attempt) lasted() time.Duration {
 	var backlog time.Duration
 	if a.consumer.Succeeded.Load() > a.earlierSuccesses {
@@ -129,7 +135,8 @@ func (c *Consumer) probes() []*readiness.Probe {
 	return []*readiness.Probe{c.probe.Load()}
 }
 
-// ready returns why the consumer cannot receive the messages of some subscription, or nil.
+// ready returns why the consumer cannot receive the messages of some subscription, or nil. handlerRuns says that a
+// router with inbox.Plugin currently runs a handler with the consumer's name.
 func (c *Consumer) ready(handlerRuns bool) error {
 	probes := c.probes()
 	if len(probes) == 0 || (c.isHandler && !handlerRuns) {
@@ -236,6 +243,7 @@ func (c *Consumer) observeLongestAttempt(s *ConsumerState) {
 		}
 	}
 
+	// A long attempt at a stored message must not hide a shorter attempt that stalls the broker.
 	if stallsBroker {
 		s.LongestStored = false
 	}

@@ -13,8 +13,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// document is a value that is stored as JSON in notes, which are named rows of the upkeep table. Each process has a
-// Beat. The other three types are the consumers' documents, which all processes share.
+// document is a value that is stored as JSON in notes, which are named rows of the upkeep table. A row's text is
+// limited, so a document is split into numbered rows, such as "heartbeat of process abc #0000" and "… #0001".
+//
+// Each process has a Beat, which only that process writes. The other three types are the consumers' documents, which
+// all processes share, and change only after lockDocuments.
 type document interface {
 	Beat | history | entry | Mark
 }
@@ -29,6 +32,7 @@ const (
 	lockRow       = "heartbeats' lock"
 )
 
+// rowName returns the name of a consumer's document, to which encode adds the numbers of the rows.
 func rowName(prefix, consumer string) string {
 	hash := sha256.Sum256([]byte(consumer))
 

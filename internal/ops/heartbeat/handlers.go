@@ -7,8 +7,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// AddHandler counts a handler under the middleware, whose consumer gets its name from a message. The middleware calls
-// noteMessage before each message, and noteReturn after it.
+// The middleware learns a consumer's name only from a message. A handler that has had no message yet is called quiet,
+// and its consumer would be missing from the heartbeat. This file fills that gap from two sources: the number of
+// handlers that the middleware wraps, and the handlers' names, which inbox.Plugin gets from the routers.
+
+// AddHandler counts a handler that the middleware wraps. The middleware calls noteMessage before each message, and
+// noteReturn after it. Only the first call of each function has an effect: it ends the handler's time in t.Unnamed and
+// in t.arriving, respectively.
 func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
 	t.Unnamed.Add(1)
 
@@ -47,11 +52,12 @@ func (t *Tracker) HandlerNames() (names []string) {
 	return names
 }
 
-// addQuietHandlers adds a consumer for each quiet handler, which is a handler that has had no message yet. It reports
-// whether the list of consumers is complete now.
+// addQuietHandlers adds a consumer for each quiet handler, and reports whether the list of consumers is complete now.
+// handlers says for each of the routers' handlers whether it has had a message.
 //
-// A router does not tell which handlers have the middleware. So consumers are added only if the middleware wraps at
-// least as many quiet handlers as the routers have, and each subscriber of the inbox has its handler's name.
+// A router does not tell which handlers have the middleware, so addQuietHandlers compares numbers. If the routers have
+// three quiet handlers and the middleware wraps only two, some handler has no inbox, and no consumer is added. Nor is a
+// consumer added if a subscriber of the inbox has a name that no handler has.
 func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 	var quiet []string
 

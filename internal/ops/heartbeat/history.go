@@ -9,7 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// history is the document with a consumer's last hour.
+// history is the document with a consumer's last hour, minute by minute. Each process first collects its counts in its
+// own heartbeat ([Beat].Recent), and adds them to the history when a minute has ended.
+//
+// Histories are stored as JSON that other versions read, so fields may only be added, also to [Point].
 type history struct {
 	Consumer string `json:"consumer"`
 	Series   Series `json:"minutes"`
@@ -66,7 +69,8 @@ func addToHistories(
 	return rows, nil
 }
 
-// merge returns the sum of two series, limited to the last hour. It changes neither series.
+// merge returns the sum of two series, limited to the last hour. Backlogs are not added up: the larger one counts.
+// merge changes neither series.
 func (s Series) merge(other Series, now Minute) Series {
 	sum := make(Series, len(s)+1)
 	maps.Copy(sum, s)

@@ -11,8 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Lead measures the backlog and deletes expired documents once a minute, until ctx ends. One process at a time should
-// call it. backlog returns the number of unfinished messages by printable consumer.
+// Lead does the work that only the process with the upkeep's lease does: once a minute, it records the backlog in the
+// consumers' histories and deletes expired documents. It returns when ctx ends. backlog returns the number of
+// unfinished messages by the printable name of their consumer.
 func (w *Writer) Lead(ctx context.Context, backlog func(ctx context.Context) (map[string]int64, error)) {
 	for ctx.Err() == nil {
 		err := w.recordBacklog(ctx, backlog)
@@ -54,7 +55,7 @@ func (w *Writer) writeBacklog(ctx context.Context, counts map[string]int64) erro
 		}
 
 		minute := minuteOf(now)
-		added := map[string]Series{sampledMinutes: {minute: {}}}
+		added := map[string]Series{sampledMinutes: {minute: {}}} // notes that this minute was measured
 
 		for consumer, n := range counts {
 			if n > 0 && len(added) <= maxConsumers {

@@ -7,7 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Mark is an operator's statement that a consumer may be without a process. inbox.ConsumerMark documents the kinds.
+// Mark is an operator's statement that a consumer may be without a process, although it is on the roster (the stored
+// list of expected consumers). inbox.ConsumerMark documents the kinds.
 type Mark struct {
 	Consumer string     `json:"consumer"`
 	Kind     string     `json:"kind"`

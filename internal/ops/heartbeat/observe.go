@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// observe returns the heartbeat that follows the last committed heartbeat.
+// observe builds the next heartbeat from the tracker's present state. It compares the counters with the last committed
+// heartbeat, so a heartbeat that could not be written loses no counts.
 func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	isFirstCall := w.last.ID == ""
 	if isFirstCall {
@@ -53,7 +54,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 		_, handlerRuns := handlers[consumer]
 		w.observeConsumer(&next, name, counters, handlerRuns)
 
-		// Once all routers have ended, no further consumer can appear.
+		// If all routers have ended, no handler is left whose consumer could be missing.
 		routersHaveEnded := counters.isHandler && len(handlers) == 0
 		next.ListsAll = next.ListsAll || routersHaveEnded
 	}
@@ -89,6 +90,7 @@ const libraryPath = "github.com/watermill-inbox/inbox"
 // Program returns the path of this process's main package, or "".
 func Program() string { return describeProcess().Program }
 
+// describeProcess returns a heartbeat with a new random ID, and with the facts about this process that never change.
 func describeProcess() Beat {
 	host, _ := os.Hostname() // a process without a name is still worth reporting
 	b := Beat{ID: strings.ToLower(rand.Text()), Host: identity.Printable(host), PID: os.Getpid()}

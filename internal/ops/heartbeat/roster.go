@@ -18,15 +18,16 @@ type entry struct {
 	// Middleware reports that the consumer has no subscriber of the inbox, so a process learns of it only from a
 	// message.
 	Middleware bool   `json:"middleware,omitempty"`
-	OnDemand   bool   `json:"on_demand,omitempty"` // see [Tracker]
+	OnDemand   bool   `json:"on_demand,omitempty"` // any message may bring a new consumer, see [Tracker]
 	Topic      string `json:"topic,omitempty"`     // set if the subscription was announced (package readiness)
 
 	Started store.Time `json:"started"` // the start of the latest process that ran the consumer
-	// Steady is a recent time at which a steady process (see [Beat.isSteady]) was ready for the consumer, or else the
-	// start of the process that added the entry.
+	// Steady is a recent time at which a steady process was ready for the consumer, or else the start of the process
+	// that added the entry. A process is steady once it has shown that the consumer does not crash it, see
+	// [Beat.isSteady].
 	Steady store.Time `json:"steady"`
 
-	unnamed bool // see [Availability]
+	unnamed bool // the entry is not stored, but stands for a program whose consumers are unknown; see addUnnamed
 }
 
 // entryOf returns the entry of a consumer that the heartbeat reports.

@@ -12,10 +12,11 @@ type Run struct {
 	Assumed bool // the process has not reported the consumer, but probably runs it; see [Process.runOf]
 }
 
-// runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin,
-// the middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a
-// process is assumed to run the consumers that its program has run before, unless its subscriptions or the other
-// processes show otherwise.
+// runOf returns the state of a roster entry's consumer in the process, and whether the process runs that consumer.
+//
+// A heartbeat may lack a consumer that its process runs: without inbox.Plugin, the middleware learns a consumer's name
+// only from its first message. Until all of its handlers have had a message, such a process is assumed to run the
+// consumers that its program has run before, unless its subscriptions or the other processes show otherwise.
 func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	state, isReported := p.Consumers[e.Consumer]
 	r = Run{Process: p, State: state}
@@ -51,9 +52,11 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	return r, r.Assumed
 }
 
-// hasOtherRoleThan reports whether p and other seem to be different roles of one program: p started less than
-// steadyAfter later than other, other still handled the consumer's messages after that start, and p has a consumer that
-// other certainly lacked.
+// hasOtherRoleThan reports whether p and other seem to be different roles of one program, so that p should not be
+// assumed to run other's consumer. That is the case if all of the following hold:
+//   - p started less than steadyAfter later than other;
+//   - other still handled the consumer's messages after p's start;
+//   - p has a consumer that other certainly lacks.
 func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
 	listIsComplete := other.ListsAll && !other.OnDemand
 	ranBeside := p.Started < other.Consumers[consumer].LastSuccess && between(other.Started, p.Started) < steadyAfter

@@ -7,7 +7,8 @@ import (
 )
 
 // streak is a consumer's series of failures without a success. It distinguishes the retries of one event from the
-// failures of the whole consumer.
+// failures of the whole consumer: if five attempts have failed, and five attempts were at the event that began the
+// streak, then that event alone is to blame.
 type streak struct {
 	eventID  string // the event of the last attempt that began before the first failure
 	attempts int64  // the number of attempts at that event

@@ -10,7 +10,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Writer stores the heartbeat of one inbox. It is safe for concurrent use.
+// Writer stores the heartbeat of one inbox. Every few seconds, [Writer.Run] does the following:
+//
+//  1. askSubscribers refreshes the answers to whether the subscriptions can receive messages.
+//  2. observe builds the next [Beat] from the [Tracker] and the previous heartbeat.
+//  3. write stores that heartbeat in the process's own document.
+//
+// When they are due, write also updates two kinds of documents that all processes share under one lock: the consumers'
+// histories, and the roster of the consumers that should be running.
+//
+// Writer is safe for concurrent use.
 type Writer struct {
 	db      *store.DB
 	tracker *Tracker
@@ -94,7 +103,8 @@ func (w *Writer) askSubscribers(ctx context.Context) {
 	}
 }
 
-// announced returns the subscriptions that may belong to handlers whose consumers are not known yet.
+// announced returns the subscriptions that the presets have announced (package readiness), if some handler's consumer
+// may still be unknown. These subscriptions may belong to such handlers.
 func (w *Writer) announced() []*readiness.Probe {
 	if w.tracker.Unnamed.Load() == 0 && !w.tracker.OnDemand.Load() {
 		return nil

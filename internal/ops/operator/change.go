@@ -9,8 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// changeMessages calls [queue.ChangeMessages], but fails before the change if row-level security denies the needed
-// access.
+// changeMessages is the frame of every action that changes stored messages. On each shard, it calls change in a
+// transaction that holds the locks of the messages' ordering keys (see [queue.ChangeMessages]), and it returns the sum
+// of the results. It fails before the change if row-level security denies the needed access.
 func (o *Operator) changeMessages(
 	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
 ) (int64, error) {
@@ -45,7 +46,8 @@ var (
 	droppingOutputs = schema.Needs{"outputs": schema.Remove}
 )
 
-// lockEntries locks the messages that no worker has leased, and then reads the entries of all keys.
+// lockEntries locks the messages that no worker has leased. It returns the entries of all keys, whether locked or not,
+// and the keys that it has locked.
 func (o *Operator) lockEntries(
 	ctx context.Context, c *queue.Change, keys []identity.Key, messages bool,
 ) ([]Entry, store.Keys, error) {

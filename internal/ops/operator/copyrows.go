@@ -87,6 +87,7 @@ func (o *Operator) eachChunk(ctx context.Context, part Part, write func(c *chunk
 	return err
 }
 
+// add appends the current row of found. kinds has a letter for each column, see columns.
 func (c *chunk) add(found *sql.Rows, kinds string) error {
 	row := make([]any, len(kinds))
 

@@ -8,7 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Bookmark is where a search continues.
+// Bookmark is where a search continues. Users get it as a cursor, which is a text in one of two formats:
+//   - "place.time.seq.key" comes from [Bookmark.Format], for a search of all places;
+//   - "time.seq" comes from [FormatCursor], for the deprecated search of dead letters.
 type Bookmark struct {
 	Place Place
 	store.Position

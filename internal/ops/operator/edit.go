@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// ErrChanged is inbox.ErrChanged.
+// ErrChanged means that a dead letter no longer has the revision on which an edit is based. It is inbox.ErrChanged.
 var ErrChanged = errors.New("the dead letter has changed since it was read")
 
 var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, " +
@@ -23,7 +23,9 @@ var errHandled = errors.New("its handler has succeeded and only its outputs are 
 // The tab keeps the name apart from the printable names of handlers' steps.
 const OriginalStep = "\toriginal message"
 
-// RequeueEdited replaces the payload of a dead letter that still has this revision, records the edit, and requeues it.
+// RequeueEdited replaces the payload of a dead letter, and requeues it. In the same transaction, it keeps the original
+// message and records the edit. It returns [ErrChanged] unless the dead letter still has the given revision, see
+// [Entry.Revision].
 func (o *Operator) RequeueEdited(
 	ctx context.Context, key identity.Key, revision string, payload []byte, d Decision,
 ) error {

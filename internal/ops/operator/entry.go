@@ -56,6 +56,8 @@ const (
 	withoutMessages = false
 )
 
+// entriesOf returns the complete entries of the keys that are on record, in the order of keys. If messages is set, the
+// entries include their stored messages.
 func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	entries, err := o.plainEntriesOf(ctx, tx, keys, messages)
 	if err != nil {

@@ -13,9 +13,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// EraseAll deletes the messages, outputs and steps of events, also under the events' other keys (see [store.Link]), and
-// records the events as processed. It returns how many of the given keys were on record. If messages stay in use for
-// too long, the error is [store.ErrInFlight].
+// EraseAll deletes the messages, outputs and steps (such as the results of inbox.Once) of events, and records the
+// events as processed. It returns how many of the given keys were on record.
+//
+// An event can have data under further keys, such as its former identity, to which its own key has links (see
+// [store.Link]). EraseAll works in rounds, each of which does the following:
+//
+//  1. eraseOnShard erases the keys that have no links left to follow, and postpones the others.
+//  2. eraseWithLinks erases the linked keys of each postponed key, and then the postponed key itself.
+//  3. A key is busy if a worker has leased its message, or that of a linked key. The next round tries it again.
+//
+// If keys stay busy for too long, the error is [store.ErrInFlight].
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 
@@ -41,9 +49,12 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 	}
 }
 
-// eraseWithLinks erases a key only after the keys that it links to. Erasing a key deletes its links, so in the opposite
-// order an interrupted erasure would not find the linked keys again. eraseWithLinks returns the keys that it has left
-// alone because their messages are in use.
+// eraseWithLinks erases each key after the keys that it links to. Erasing a key deletes its links, so in the opposite
+// order an interrupted erasure would not find the linked keys again. It returns how many of keys it has erased, and
+// which of them are busy.
+//
+// visited has the keys that this round has already reached. Links to them are not followed, since links may form a
+// cycle.
 func (o *Operator) eraseWithLinks(
 	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
 ) (n int64, busy []identity.Key, err error) {
@@ -93,7 +104,7 @@ func (o *Operator) eraseWithLinks(
 	return n, busy, nil
 }
 
-// unerased has the keys that a transaction has left alone.
+// unerased has the keys that eraseOnShard has left alone.
 type unerased struct {
 	busy      []identity.Key                  // the keys whose messages a worker has leased
 	postponed map[identity.Key][]identity.Key // for each postponed key, the linked keys that must be erased first
@@ -103,6 +114,7 @@ func (u unerased) has(key identity.Key) bool {
 	return slices.Contains(u.busy, key) || u.postponed[key] != nil
 }
 
+// eraseOnShard erases, in one transaction, the keys that are not busy and have no links to unvisited keys.
 func (o *Operator) eraseOnShard(
 	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
 ) (n int64, left unerased, err error) {
@@ -168,10 +180,12 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 	return keys
 }
 
-// restorePlaceholders restores the links that mark records as placeholders, which the erasure has deleted. A
-// placeholder makes processes that still use a former identity skip the event; see inbox.WithFormerIdentity. Without
-// its link, it would look like their own record, and other events with that former identity would be skipped as
-// duplicates.
+// restorePlaceholders writes back the links that mark erased records as placeholders. Links are stored as steps, so the
+// erasure has deleted them.
+//
+// A placeholder is a record under an event's former identity. It makes processes that still use that identity skip the
+// event; see inbox.WithFormerIdentity. Without its link, the placeholder would look like a record of such a process,
+// and other events with that former identity would be skipped as duplicates.
 func restorePlaceholders(
 	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
 ) error {

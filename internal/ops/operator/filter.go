@@ -21,8 +21,8 @@ type Filter struct {
 	Unpublished              bool
 }
 
-// List calls yield for each event that matches, until yield returns false. It reads the shortest listing that contains
-// all of them.
+// List calls yield for each event that matches the filter, until yield returns false. It looks the events up if the
+// filter names keys or an id. Otherwise it reads the shortest [Listing] that contains all matching events.
 func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) error {
 	// each skips an entry that does not match, and reports whether to continue.
 	each := func(e Entry) bool { return !f.matches(e) || yield(e) }

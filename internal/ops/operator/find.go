@@ -93,6 +93,8 @@ func (o *Operator) find(
 	return entries, err
 }
 
+// addBlockages completes the entries of blocking dead letters with their ordering key, and with the number of messages
+// that wait behind them.
 func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.Blocking })
 

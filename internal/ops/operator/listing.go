@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Listing is a list of events.
+// Listing names an ordered list of events, which [Operator.Each] reads.
 type Listing uint8
 
 // The listings.
@@ -105,6 +105,7 @@ func (p *pager) fill(ctx context.Context) error {
 			return err
 		}
 
+		// The entries are in the order of the page, so the first remaining entry belongs to the next position.
 		for _, position := range page {
 			p.after = position
 			if len(entries) > 0 && entries[0].Key == position.Key { // an event deleted meanwhile has no entry

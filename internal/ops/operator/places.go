@@ -15,7 +15,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Place is a part of the tables that a search scans.
+// Place is a part of the tables that a [Search] scans. A place is searched in two steps: its [scanner] finds the rows
+// that have a text anywhere in their encoded data, and findPart then decodes an event's data to see where the text is.
 type Place uint8
 
 // The places, in the order in which they are searched. Cursors contain these numbers.
@@ -30,6 +31,7 @@ const (
 // hasMessages reports whether the rows of the place are stored messages.
 func (p Place) hasMessages() bool { return p == InUnfinished || p == InDeadLetters }
 
+// covers reports whether the place can have events that match the search.
 func (s Search) covers(place Place) bool {
 	switch place {
 	case InUnfinished:

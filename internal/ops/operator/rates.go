@@ -33,6 +33,7 @@ func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	return rates, err
 }
 
+// addRates adds the events of one shard to rates. Each of the last minutes is one [Span].
 func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 	var (
 		limit  int

@@ -47,8 +47,9 @@ type Size struct {
 	Bytes      int64        // indexes included
 }
 
-// For each kind of message, the queues share the limit maxCounted, but each gets at least maxCountedOfQueue. Counting
-// four times as many takes 35 ms on one core from around 2020.
+// A report counts a limited number of unfinished messages, and of dead letters. For each of the two kinds, the queues
+// share the limit maxCounted, but each queue gets at least maxCountedOfQueue. Counting four times as many takes 35 ms
+// on one core from around 2020.
 const (
 	maxCounted        = 25_000
 	maxCountedOfQueue = 1_000
@@ -137,6 +138,7 @@ func (r *Report) add(part Report) {
 // maxCountedBlocked limits the blocked keys that a report counts.
 const maxCountedBlocked = 1_000
 
+// countBlockedKeys sets each consumer's BlockedKeys: the number of ordering keys that its dead letters block.
 func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers []ConsumerStats) error {
 	if !slices.ContainsFunc(consumers, func(c ConsumerStats) bool { return c.Dead > 0 || c.AtLeast }) {
 		return nil

@@ -16,15 +16,19 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// resolutionPrefix begins the name of a step that holds a resolution: the record that an event was given up, erased or
-// edited.
+// A resolution records that an event was given up (discarded, cancelled or expired), erased or edited: when, by whom
+// and why. Giving an event up deletes its message, so the resolution also keeps the message's attempts and last error.
+// An action writes resolutions with recordResolutions or recordEdit, and AddResolutions reads them back into entries.
 //
-// Steps are the named values that are stored with an event, such as the results of inbox.Once. As a step, a resolution
-// needs no migration, costs handled events nothing, and is purged, copied, forgotten and erased with its event by every
-// version. The tab keeps the name apart from the printable names of handlers' steps.
+// A resolution is stored as a step, which is a named value that is kept with an event, like the result of an
+// inbox.Once. As a step, it needs no migration, costs handled events nothing, and is purged, copied, forgotten and
+// erased with its event by every version.
+
+// resolutionPrefix begins the name of a step that holds a resolution. The tab keeps the name apart from the printable
+// names of handlers' steps.
 const resolutionPrefix = "\tresolved: "
 
-// resolutionStart begins every encoded resolution.
+// resolutionStart begins the JSON of every resolution, so a search for this text finds the events that have one.
 const resolutionStart = `{"kind":"`
 
 // Decision says who takes an action, and why. Both texts are printable.
@@ -74,8 +78,11 @@ func (o *Operator) recordResolutions(
 	return nil
 }
 
-// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last
-// error, and keeps the other facts.
+// resolutionsOf returns the resolutions to store for an action on an event at the time now. Usually that is one new
+// resolution.
+//
+// An erasure has deleted all steps of the event, so resolutionsOf also returns the earlier resolution that gave the
+// event up. None of these resolutions has the last error, which is erased too.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
 
@@ -155,6 +162,8 @@ func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
+// addResolution puts a stored resolution into the entry: an erasure into e.Erasure, and an action that has given the
+// event up into e.Resolution. An erasure of an unfinished event is both.
 func (e *Entry) addResolution(encoded []byte) {
 	r, ok := e.decodeResolution(encoded)
 	if !ok {
@@ -165,7 +174,7 @@ func (e *Entry) addResolution(encoded []byte) {
 		e.Erasure = r
 	}
 
-	if !r.Finished { // the action has given the event up
+	if !r.Finished { // the event was unfinished, so this action has given it up
 		e.Resolution = r
 		e.Attempts = r.Attempts
 		e.LastError = r.LastError

@@ -56,7 +56,8 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decisi
 	})
 }
 
-// DiscardOlder discards the dead letters that were given up before a time, records why, and returns their number.
+// DiscardOlder discards those of the keys' dead letters that became dead before a time, records a resolution of the
+// given kind for each, and returns their number.
 func (o *Operator) DiscardOlder(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, kind wire.ResolutionKind, d Decision,
 ) (int, error) {

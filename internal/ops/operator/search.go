@@ -10,7 +10,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Search selects events. inbox.MessageQuery documents its fields.
+// Search selects events by their contents. inbox.MessageQuery documents its fields.
+//
+// No index can find a substring, so a search scans the tables, one [Place] after another. Each call scans only as much
+// as its [budget] allows, and returns a [Bookmark] from which the next call continues. The work is divided as follows:
+//
+//  1. SearchPlaces goes through the places.
+//  2. searchPlace searches one place on every shard, and merges the results.
+//  3. searchShard scans pages of rows. The database says which rows have the text anywhere in their encoded data.
+//  4. readMatches reads the entries of these candidates, and keeps those that really match.
 type Search struct {
 	State, Consumer, Error string
 	Payload                []byte
@@ -23,7 +31,7 @@ type Match struct {
 	Part string
 }
 
-// No index can find a substring, so one call scans a limited number of rows and bytes.
+// A scan reads scanPage rows at a time. The other limits make up the budget of one call.
 const (
 	scanPage        = 250
 	maxScanned      = 5_000
@@ -98,8 +106,11 @@ func (o *Operator) SearchDeadLetters(
 	return found, next, err
 }
 
-// searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the
-// budget by the work of the busiest shard.
+// searchPlace returns the matches in one place, and the position from which to continue there, or zero if the place is
+// finished. It lowers the budget by the work of the busiest shard.
+//
+// Scans run from high positions to low positions, and shards may stop at different positions. If one shard stops at 70
+// and another at 40, the search continues at 70, and a match at 50 is left for the next call.
 func (o *Operator) searchPlace(
 	ctx context.Context, s Search, from Bookmark, left *budget,
 ) (matches []Match, next store.Position, err error) {
@@ -187,8 +198,8 @@ func (o *Operator) searchShard(
 	return result, err
 }
 
-// readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted
-// number.
+// readMatches reads the entries of a page's candidates, and returns those that match. It stops once it has the wanted
+// number of matches.
 func (o *Operator) readMatches(
 	ctx context.Context, tx *store.Tx, s Search, place Place, page []Candidate, wanted int,
 ) (matches map[identity.Key]Match, entriesRead int, err error) {

@@ -30,6 +30,8 @@ const (
 	maxHeadSize = 8 << 20
 )
 
+// addHeads decodes the head of each entry's stored message: its beginning, which has the event, topic and UUID. If a
+// head turns out to be cut off, addHeads reads it again with a larger size.
 func (o *Operator) addHeads(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.IsStored })
 

@@ -14,7 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// unpublished is a row of outputs whose publishing has failed or is overdue.
+// unpublished is a row with the outputs of a processed event (the messages that its handler has published or returned)
+// whose publishing has failed or is overdue. This file lets operators list, count and discard such outputs.
 type unpublished struct {
 	store.Waiting
 

@@ -11,6 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// conflict is a difference between a consumer's settings and a stored [record] that can make the inbox repeat or skip
+// events. The process that registers the consumer finds the conflict, and stores it in the consumer's record, where
+// [Registry.Conflicts] reads it in any process. It is stored as JSON that other versions read.
 type conflict struct {
 	Name    string     `json:"name"` // the warning's name; earlier versions leave it empty
 	Problem string     `json:"problem"`
@@ -50,7 +53,8 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 	return conflict{}
 }
 
-// compare returns the conflict between two processes of one consumer.
+// compare returns the conflict between a consumer's new record and its previous record, or the zero value. With
+// WithFormerIdentity, a change of the options or the topic is no conflict.
 func (r record) compare(previous record) conflict {
 	switch {
 	case !r.isSameService(previous):

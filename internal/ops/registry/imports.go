@@ -11,8 +11,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity/producer"
 )
 
-// ImportCheck compares the events of an import with the settings that their consumers have recorded (see [record]). It
-// is not safe for concurrent use.
+// ImportCheck predicts whether deliveries will be recognised as duplicates of imported events. That needs the same
+// consumer name, source and id, byte for byte, so the check compares each event with what its consumer has stored about
+// its settings and about a real event (see [record]).
+//
+// Get an ImportCheck from [Registry.CheckImport], call Add for each event, and then call Findings. It is not safe for
+// concurrent use.
 type ImportCheck struct {
 	own      Settings // stand in for the settings of an unknown consumer
 	stored   map[string]record
@@ -51,7 +55,7 @@ const (
 	maxConsumers = 1000 // an ImportCheck summarises the ids of at most this many consumers
 )
 
-// CheckImport reads the consumers' records.
+// CheckImport reads the consumers' records, and returns a check that compares events with them.
 func (r *Registry) CheckImport(ctx context.Context) (*ImportCheck, error) {
 	stored, _, err := r.read(ctx)
 
@@ -111,6 +115,7 @@ func (c *ImportCheck) Findings() []Finding {
 	return c.findings
 }
 
+// noteUnknown reports a consumer that has no record, and suggests a similar name if there is one.
 func (c *ImportCheck) noteUnknown(name string) {
 	about := subject{consumer: name, aspect: "name"}
 	if c.found[about] {
@@ -137,6 +142,7 @@ func (c *ImportCheck) noteUnknown(name string) {
 	}
 }
 
+// checkSource reports a source that the consumer's deliveries may not have.
 func (c *ImportCheck) checkSource(name string, rec record, source string) {
 	about := subject{consumer: name, aspect: "source", value: source}
 	sample := rec.Sample // nil if an earlier version has written the record
@@ -177,6 +183,8 @@ func (r record) sourceOrigin() string {
 	return "the messages (CloudEvents or event_source)"
 }
 
+// checkNotation reports an id that is written differently from the ids of deliveries. known says that the consumer has
+// a record.
 func (c *ImportCheck) checkNotation(name string, rec record, known bool, id string) {
 	expected := unknownNotation
 	if rec.Sample != nil {
@@ -220,6 +228,7 @@ func (c *ImportCheck) summarizeID(name, id string, given notation) {
 	}
 }
 
+// report adds a finding, once per subject. Beyond maxFindings, it adds only the first finding of each certainty.
 func (c *ImportCheck) report(about subject, certainty Certainty, format string, args ...any) {
 	if c.found[about] {
 		return

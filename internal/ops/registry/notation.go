@@ -64,6 +64,7 @@ func notationOf(id string) notation {
 
 const uuidPattern = `[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`
 
+// patterns are tried in order. Each has the notation of a matching id that is in lower case, and that of any other.
 var patterns = []struct {
 	*regexp.Regexp
 

@@ -11,8 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// record is what the last process of a consumer has stored, as JSON. Other versions read it, so fields may only be
-// added.
+// record describes how the latest process ran a consumer. It is unrelated to the record of an event. It is stored as
+// JSON that other versions read, so fields may only be added.
 type record struct {
 	Settings
 
@@ -49,6 +49,7 @@ func (r *Registry) read(ctx context.Context) (stored map[string]record, now stor
 	return stored, now, err
 }
 
+// load returns the consumers' records by printable name, and the database's time.
 func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]record, now store.Time, err error) {
 	rows, err := r.db.Upkeep.Notes(ctx, tx, notePrefix)
 	if err != nil {

@@ -32,7 +32,13 @@ type Settings struct {
 	HasFormerIdentity bool          `json:"-"`
 }
 
-// Registry has the consumers of one inbox. It is safe for concurrent use.
+// Registry registers the consumers of one inbox. Each consumer goes through these steps once per process:
+//
+//  1. Note sees the consumer's first message, and starts a timer.
+//  2. register compares the consumer's settings with the stored records (see [record]), and replaces its own record.
+//  3. If the comparison has found a [conflict], such as a changed topic, registerAndReport logs a warning.
+//
+// Registry is safe for concurrent use.
 type Registry struct {
 	db       *store.DB
 	settings Settings

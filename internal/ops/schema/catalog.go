@@ -12,7 +12,7 @@ import (
 // Shape lists the columns that a table has on every engine, separated by commas.
 type Shape struct {
 	Name        string // "ledger", or the suffix of a side table
-	Key, Others string
+	Key, Others string // the columns of the unique key, and the remaining columns
 }
 
 var shapes = []Shape{
@@ -32,8 +32,8 @@ type Addition struct {
 	Version int
 }
 
-// Additions returns all additions in the order of their versions, given the tables to which an engine adds the columns
-// of events and of outputs.
+// Additions returns all additions in the order of their versions. forEvents and forOutputs name the tables to which the
+// engine adds the new columns of events and of outputs.
 func Additions(forEvents, forOutputs string) []Addition {
 	return []Addition{
 		{Shape{forEvents, "key", "fingerprint"}, 8},

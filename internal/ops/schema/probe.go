@@ -57,8 +57,9 @@ func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 	return nil
 }
 
-// diagnose runs check, and replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the
-// legacy format. It adds [store.ErrPending] if they only lack a migration.
+// diagnose runs check. If check fails with ErrNotMigrated, whose advice is general, diagnose inspects the tables to
+// return a more specific error: that they belong to another program, are damaged, have the legacy format, or only lack
+// a migration ([store.ErrPending]).
 func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) error {
 	err := s.db.Read(ctx, check)
 	if !errors.Is(err, store.ErrNotMigrated) {

@@ -11,9 +11,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// archiveAndDelete calls remove for the keys that find returns, and returns the number of deleted events. With an
-// archive this takes two transactions, so that no transaction is open and no lock is held while the archive works.
-// Events that have changed meanwhile stay.
+// archiveAndDelete deletes one batch of events, for the purge or for the retention of dead letters, and returns the
+// number of deleted events. find chooses the keys, and remove deletes their events.
+//
+// Without an archive (inbox.WithArchive), both functions run in one transaction. With an archive there are three steps,
+// so that no transaction is open and no lock is held while the archive works:
+//
+//  1. A transaction calls find, and reads the events.
+//  2. The archive gets the events. If it fails, nothing is deleted.
+//  3. A second transaction calls remove, which leaves the events that no longer qualify for deletion.
 func (u *Upkeep) archiveAndDelete(
 	ctx context.Context, shard *store.DB,
 	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),

@@ -16,20 +16,21 @@ import (
 // payloads, which may have 256 MB each.
 const maxDead = 20
 
-// discardDead discards dead letters that are older than their retention, after which their events count as processed.
-// It leaves dead letters that block their ordering key, so it makes no other message due.
+// discardDead is one pass of the duty that discards dead letters which are older than their retention. Their events
+// then count as processed. A dead letter that blocks its ordering key stays, so the pass makes no other message due.
 func (u *Upkeep) discardDead(ctx context.Context) error {
 	return u.DB.EachShard(ctx, func(shard *store.DB) error { return u.discardDeadOn(ctx, shard) })
 }
 
+// discardDeadOn discards a shard's expired dead letters in batches, the oldest first.
 func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
-	var from store.Position // each batch continues there, because some dead letters may stay
+	var from store.Position // the end of the previous batch, some of whose dead letters may have stayed
 
 	for {
 		var (
 			start  = time.Now()
-			before store.Time
-			dead   []store.Position
+			before store.Time       // dead letters that were given up earlier have expired
+			dead   []store.Position // the batch's expired dead letters, including the blocking ones
 		)
 
 		findExpired := func(tx *store.Tx) ([]identity.Key, error) {

@@ -10,6 +10,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// The upkeep's lease decides which process does the duties. [Upkeep.Run] tries to take the lease again and again. The
+// process that has it renews it until it loses the lease or stops, and then resigns.
+//
+// The lease is a row that belongs to its owner until a time on the database's clock. It is not tied to a session, so it
+// works behind a proxy that uses different connections for different transactions.
+
 // errOtherLeads is returned when another process has the lease.
 var errOtherLeads = errors.New("another process runs the upkeep")
 
@@ -35,9 +41,7 @@ func (u *Upkeep) takeLease(ctx context.Context, owner identity.Key, d time.Durat
 	return err
 }
 
-// takeInterval returns the pause between attempts to take or renew the lease. The lease is a row that belongs to its
-// owner until a time on the database's clock. It is not tied to a session, so it works behind a proxy that uses
-// different connections for different transactions.
+// takeInterval returns the pause between attempts to take or renew the lease.
 func (u *Upkeep) takeInterval() time.Duration { return u.DB.Timing.UpkeepLease / 4 }
 
 // takeLeaseWhenUp takes the lease, and waits during an outage. It hides a missing privilege from Outages.Hold and

@@ -11,7 +11,8 @@ const (
 	longestRest     = 5 * time.Second // so that a batch that had to wait does not cause an endless pause
 )
 
-// restAfter returns the pause after a batch, for work that should run for a share of the time.
+// restAfter returns the pause after a batch, for work that should run for a share of the time. With a share of 0.1, a
+// batch that took 100 ms is followed by a pause of 900 ms.
 func restAfter(took time.Duration, share float64) time.Duration {
 	return min(time.Duration(float64(took)*(1/share-1)), longestRest)
 }

@@ -151,12 +151,13 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 	return now, partitions, err
 }
 
-// tablesToPurge returns the ledger, or its partitions.
+// tablesToPurge returns the tables whose rows a purge deletes one by one: the ledger, or else its partitions.
 //
-// If dropsPartitions is set, dropOldPartitions empties old partitions as a whole. tablesToPurge then returns only the
-// partitions without a period, such as the default partition, and those that dropOldPartitions does not empty. With an
-// archive, these are all partitions that are older than the retention. Otherwise they are the partitions that still
-// exist after twice the retention, because an unprocessed event has kept them.
+// If dropsPartitions is set, dropOldPartitions removes old partitions as a whole, so the purge gets only the rest:
+//   - the partitions without a period, such as the default partition;
+//   - with an archive, the partitions that are older than the retention, because their rows must be archived first;
+//   - without an archive, the partitions that still exist after twice the retention, because an unprocessed event has
+//     kept them.
 func (u *Upkeep) tablesToPurge(
 	ctx context.Context, tx *store.Tx, now time.Time, dropsPartitions bool,
 ) (tables []store.Table, err error) {

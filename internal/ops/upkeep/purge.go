@@ -15,7 +15,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Purge deletes rows of events that were processed longer than age ago.
+// Purge is an operator's purge: it deletes the rows of events that were processed longer than age ago. It drops no
+// partition, but deletes the rows of old partitions like all other rows.
 func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
 	const dropsPartitions = false
 
@@ -28,6 +29,7 @@ func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err 
 	return rows, err
 }
 
+// purgeOld is one pass of the duty that applies the retention.
 func (u *Upkeep) purgeOld(ctx context.Context) error {
 	dropsPartitions := u.DB.Settings.Period > 0
 	_, err := u.purgeTables(ctx, u.Retention, purgeInterval(u.Retention), dropsPartitions)
@@ -38,7 +40,7 @@ func (u *Upkeep) purgeOld(ctx context.Context) error {
 // purgeInterval returns how often to purge: twenty times per retention, but at most once a minute.
 func purgeInterval(retention time.Duration) time.Duration { return max(retention/20, time.Minute) }
 
-// manualPurgeInterval sets the pace of an operator's purge, see defaultShare.
+// manualPurgeInterval is the time within which an operator's purge should finish. It sets the pace, see [defaultShare].
 const manualPurgeInterval = 20 * time.Minute
 
 // maxPurged is the most rows in one batch. Batches are short, because a redelivered event may have to wait for a batch,
@@ -47,6 +49,7 @@ const maxPurged = 2000
 
 var purgeLimits = store.Limits{Lock: lockWait}
 
+// purgeNeeds is the access that row-level security must allow for a purge.
 var purgeNeeds = schema.Needs{
 	"ledger":   schema.Change | schema.Remove,
 	"outputs":  schema.Remove,
@@ -58,8 +61,9 @@ var purgeNeeds = schema.Needs{
 // current events, so a separate scan looks for them.
 const clockSkew = time.Hour
 
-// purgeTables deletes old rows in batches, each of which continues after the previous batch. If dropping is set, it
-// skips partitions that will be dropped as a whole. The pass should finish within interval, see defaultShare.
+// purgeTables runs one [purging] on each shard, and returns the number of deleted rows. If dropsPartitions is set, it
+// skips the partitions that dropOldPartitions will remove as a whole. The longer the purge takes compared with
+// interval, the less it pauses, see [defaultShare].
 func (u *Upkeep) purgeTables(
 	ctx context.Context, age, interval time.Duration, dropsPartitions bool,
 ) (rows int64, err error) {
@@ -90,7 +94,18 @@ func (u *Upkeep) purgeTables(
 	return rows, err
 }
 
-// purging is one pass over the old rows of the ledger.
+// purging is one pass over the old rows of one shard's ledger.
+//
+// If an event has a time, for example in its id, its key begins with that time. The purge finds such events by reading
+// the ledger in the order of keys, and skips the recent keys, whose events are unlikely to have expired. So it scans
+// each table three times. With a retention of 14 days, the scans read:
+//
+//  1. the keys with a time, from the oldest to about 14 days ago (until);
+//  2. the keys that are dated more than clockSkew in the future, whose events may also have been processed long ago;
+//  3. the keys without a time, in the order in which their events were processed.
+//
+// A key only says where to look. Whether a row is deleted depends on when its event was processed (cutoff). Each scan
+// deletes in batches, and pauses between them.
 type purging struct {
 	upkeep   *Upkeep
 	shard    *store.DB
@@ -161,9 +176,11 @@ func (p *purging) purgeTable(ctx context.Context, table store.Table) error {
 	return errors.Join(pastErr, futureErr, untimedErr)
 }
 
-// purgeTimed deletes events whose keys contain a time, the oldest first, from a key on. Unprocessed and recently
-// processed events stay, and the next pass reads them again. It stops at the first batch that reaches p.until and has
-// no expired event. A scan that starts beyond p.until thus stops at its first batch without an expired event.
+// purgeTimed deletes the expired events whose keys contain a time, in the order of keys, starting after from.
+// Unprocessed and recently processed events stay, and the next pass reads them again.
+//
+// The scan stops at the first batch that reaches p.until and has no expired event. A scan that starts beyond p.until
+// thus stops at its first batch without an expired event.
 func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
 	for {
 		var (
@@ -272,6 +289,7 @@ func (p *purging) reportProgress(last identity.Key) {
 	p.callProgressHook(max(share, 0))
 }
 
+// callProgressHook calls [Upkeep].Purging, for one shard at a time. read is the share of the ledger that has been read.
 func (p *purging) callProgressHook(read float64) {
 	p.upkeep.reporting.Lock()
 	defer p.upkeep.reporting.Unlock()

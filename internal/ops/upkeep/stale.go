@@ -14,10 +14,12 @@ const (
 	// staleAge is the default of the longest pause between two attempts. An unprocessed event that is older has either
 	// failed again after such a pause, or has no handler.
 	staleAge = 10 * time.Minute
+	// maxStale limits the events in one report.
 	maxStale = 100
 )
 
-// findStale reports events that were received a while ago and are neither processed nor dead.
+// findStale is one pass of the duty that reports stale events: events that were received more than staleAge ago, and
+// are neither processed nor dead.
 func (u *Upkeep) findStale(ctx context.Context) error {
 	const brief = true
 

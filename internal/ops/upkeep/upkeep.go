@@ -224,6 +224,7 @@ func (u *Upkeep) inTx(ctx context.Context, limits store.Limits, fn func(tx *stor
 // maxPause is the longest pause after a pass that failed.
 const maxPause = 5 * time.Minute
 
+// pauseAfter returns the pause before a duty's next pass. failures counts the passes that have failed in a row.
 func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 	if failures == 0 {
 		return jitter(every)
