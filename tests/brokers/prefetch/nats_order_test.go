@@ -57,15 +57,12 @@ func (r *route) takeUnacked(t *testing.T, n int, ackWait time.Duration) []*natsg
 	return taken
 }
 
-// slowUnmarshaler calls wait before it unmarshals the message with the id.
-type slowUnmarshaler struct {
-	id   string
-	wait func()
-}
+// slowUnmarshaler maps the id of a message to a function that waits before the message is unmarshaled.
+type slowUnmarshaler map[string]func()
 
 func (s slowUnmarshaler) Unmarshal(msg *natsgo.Msg) (*message.Message, error) {
-	if string(msg.Data) == s.id {
-		s.wait()
+	if wait, ok := s[string(msg.Data)]; ok {
+		wait()
 	}
 
 	return (&wmnats.NATSMarshaler{}).Unmarshal(msg)
@@ -122,7 +119,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		r.publish(all[1:]...)
 
 		config := natsConfig(r.addr)
-		config.Unmarshaler = slowUnmarshaler{all[0], func() { time.Sleep(time.Second) }} // several lookups of the consumer
+		config.Unmarshaler = slowUnmarshaler{all[0]: func() { time.Sleep(time.Second) }} // several lookups of the consumer
 
 		_, messages := r.subscribeInOrder(t, config)
 		requireInOrder(t, messages, all)
@@ -136,11 +133,11 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		_, messages := r.subscribeInOrder(t, natsConfig("nats://"+g.addr(), natsgo.AckWait(delay)))
 
 		r.publish(older[:5]...)
-		requireInOrder(t, messages, older[:5])
+		requireInOrderApartFromRepeats(t, messages, older[:5])
 		require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 0 })
 
 		r.loseInTransit(t, g, older[5:], newer)
-		requireInOrder(t, messages, all[5:])
+		requireInOrderApartFromRepeats(t, messages, all[5:])
 	})
 
 	t.Run("a connection that loses messages while the client has unread messages", func(t *testing.T) {
@@ -150,7 +147,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		g := newGate(t, r.addr[len("nats://"):])
 		blocked, unblock := context.WithCancel(t.Context())
 		config := natsConfig("nats://"+g.addr(), natsgo.AckWait(delay))
-		config.Unmarshaler = slowUnmarshaler{all[0], func() { <-blocked.Done() }}
+		config.Unmarshaler = slowUnmarshaler{all[0]: func() { <-blocked.Done() }}
 
 		defer unblock()
 
@@ -161,8 +158,72 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		r.loseInTransit(t, g, older[5:], newer)
 		require.Eventually(t, "the client has reconnected", func() bool { return r.consumer(t).NumPending == 0 })
 		unblock()
-		requireInOrder(t, messages, all)
+		requireInOrderApartFromRepeats(t, messages, all)
 	})
+}
+
+// The server repeats a message of which it has heard nothing within AckWait. The preset drops the repeat only while the
+// first delivery is unfinished, so a repeat that crosses the ack reaches the handler.
+func TestANATSRedeliveryThatCrossesTheAckRepeatsTheMessage(t *testing.T) {
+	t.Parallel()
+
+	r := newRoute(t, "nats", address(t, "nats"))
+	r.publish("m-1", "m-2", "m-3")
+
+	beforeRedelivery, afterRedelivery := context.WithCancel(t.Context())
+	beforeAck, afterAck := context.WithCancel(t.Context())
+
+	// The client cannot report m-2 as in progress while it is stuck at m-1, and reads the repeat of m-2 only after m-3.
+	config := natsConfig(r.addr, natsgo.AckWait(2*time.Second))
+	config.Unmarshaler = slowUnmarshaler{
+		"m-1": func() { <-beforeRedelivery.Done() },
+		"m-3": func() { <-beforeAck.Done() },
+	}
+
+	defer afterRedelivery()
+	defer afterAck()
+
+	sub, err := nats.NewSubscriber(config, nil)
+	require.OK(t, err)
+
+	messages := messagesOf(t, sub, r.topic)
+	require.Eventually(t, "the server repeats m-2", func() bool { return r.consumer(t).NumRedelivered >= 2 })
+	afterRedelivery()
+
+	require.Await(t, "the first of m-1 and m-2", messages).Ack()
+	require.Await(t, "the second of m-1 and m-2", messages).Ack()
+	require.Eventually(t, "the server has both acks", func() bool { return r.consumer(t).NumAckPending == 1 })
+	afterAck()
+
+	for {
+		msg := require.Await(t, "the repeat of m-2", messages)
+		msg.Ack()
+
+		if msg.UUID == "m-2" {
+			require.Equal(t, "its mark as a redelivery", msg.Metadata.Get(nats.MetadataRedelivered), "true")
+
+			return
+		}
+	}
+}
+
+// requireInOrderApartFromRepeats is requireInOrder for a consumer whose short AckWait can expire before an ack. It skips
+// the redelivery of a message that is no longer expected, as the inbox skips a duplicate.
+func requireInOrderApartFromRepeats(t *testing.T, messages <-chan *message.Message, ids []string) {
+	t.Helper()
+
+	for next := 0; next < len(ids); {
+		msg := require.Await(t, "a message", messages)
+
+		isRepeat := msg.Metadata.Get(nats.MetadataRedelivered) == "true" && !slices.Contains(ids[next:], msg.UUID)
+		if !isRepeat {
+			require.Equal(t, "what comes next", msg.UUID, ids[next])
+
+			next++
+		}
+
+		msg.Ack()
+	}
 }
 
 // loseInTransit publishes messages that the gate drops, cuts the connection, and publishes later before the client can reconnect.
