@@ -76,7 +76,7 @@ func (db *DB) termsFor(a Applicant) terms {
 
 	size := db.Pool.Stats().MaxOpenConnections
 	if size < SmallestSharedPool {
-		t.handlers = size
+		t.maxHandlers = size
 	}
 
 	return t

@@ -80,8 +80,11 @@ type holdState struct {
 // nil if the work should be repeated.
 func (h *holdState) handleFailure(ctx context.Context, began time.Time, err error) error {
 	db := h.outages.db
-	f := &Failure{Err: err}
-	errors.As(err, &f) // replaces f if the work has returned a Failure
+
+	var f *Failure
+	if !errors.As(err, &f) {
+		f = &Failure{Err: err, Origin: FromInbox}
+	}
 
 	e := db.gatherEvidence(*f)
 	e.reruns = h.reruns

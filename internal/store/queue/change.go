@@ -90,7 +90,7 @@ func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 	}
 
 	for _, k := range needed {
-		if _, held := slices.BinarySearch(c.order, k); !held {
+		if _, hasLock := slices.BinarySearch(c.order, k); !hasLock {
 			return nil, errStoredMeanwhile
 		}
 	}
