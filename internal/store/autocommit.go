@@ -11,7 +11,8 @@ import (
 // statements that begin, set up and commit. After any failure it repeats fn in a transaction, and only that
 // transaction's error counts.
 //
-// fn must use the context that it gets, and must not run a query that has arguments.
+// fn must use the context that it gets, and must not run a query that has arguments (see Tx.queryText). Other
+// statements may have arguments. lockWait limits each wait for a lock, or the whole run if it has no transaction.
 func (db *DB) Autocommit(
 	ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error,
 ) error {

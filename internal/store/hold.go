@@ -89,11 +89,12 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 	e := db.gatherEvidence(*f)
 	e.reruns = h.reruns
 
-	// These cases need more than classify can know or do.
+	// Deal first with the cases that classify cannot decide from the evidence alone.
 	switch {
 	case e.noTransaction && errors.Is(err, errPoolClosed): // a closed pool never recovers
 		return excusedError{f.Err}
-	case e.origin == FromHandler && e.timedOut: // no time is left to probe, so the next transaction does it
+	case e.origin == FromHandler && e.timedOut:
+		// The handler has no time left for a probe, so the next transaction has to wait for a probe instead.
 		h.keyOutages.locate(ctx).needsProbe.Store(true)
 
 		return f.Err
@@ -167,13 +168,14 @@ func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	}
 }
 
-// backOff waits before the work is repeated. It returns an error if the message cannot be held any longer.
+// backOff waits before the work is repeated, unless an outage explains the failure. It returns an error if the message
+// cannot be held any longer.
 func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error {
 	if e.origin == FromHandler && e.broken {
 		h.reruns++
 	}
 
-	if e.probe == unavailable { // the outage has just ended
+	if e.probe == unavailable { // probeAfterFailure has already waited for the end of the outage
 		h.backoff = RetryPause
 
 		return nil
@@ -217,8 +219,8 @@ func (k KeyOutages) Excuses(ctx context.Context, err error) bool {
 	return classify(e) != countAttempt
 }
 
-// prepareProbe is called before the probe that follows a failure. If the disk may be full, the probe tests for free
-// space. On a shard, new work waits for the probe.
+// prepareProbe is called before the probe that follows a failure. If the disk may be full, it makes the probe test for
+// free space. On a shard, it also makes new work wait for the probe.
 func (o *Outages) prepareProbe(e evidence) {
 	if e.meaning == DiskFull {
 		o.needsSpace.Store(true)

@@ -3,8 +3,8 @@ package store
 import "context"
 
 // KeyOutages are the outages that affect one shard key. In a sharded inbox, each shard has its own [Outages], so that
-// work waits only for the shard that it needs. The key's shard is looked up only after a failure. The methods Hold and
-// Excuses are in hold.go.
+// work waits only for the shard that it needs. The key's shard is looked up only after a failure, or while some shard
+// needs a probe. The methods Hold and Excuses are in hold.go.
 type KeyOutages struct {
 	inbox *Outages // the outages on which For was called, usually those of the whole inbox
 	key   ShardKey

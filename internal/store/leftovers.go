@@ -7,7 +7,8 @@ import (
 )
 
 // Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next
-// user must not inherit them, so [Tx.End] closes a connection that has leftovers. It is safe for concurrent use.
+// user must not inherit them, so [Tx.End] closes a connection that has leftovers, except on SQLite. Leftovers is safe
+// for concurrent use.
 type Leftovers struct {
 	count           atomic.Int32
 	unlessCommitted atomic.Bool

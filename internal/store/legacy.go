@@ -10,6 +10,7 @@ import (
 
 // The legacy format is an earlier layout of the tables, which Inbox.Migrate converts. This file recognises that format
 // by its migration versions, and makes claims find the records that a converted database has under former keys.
+// Those keys come from the legacy format or its conversion, and have nothing to do with inbox.WithFormerIdentity.
 
 // LastLegacyVersion is the last migration version that the legacy format of the tables recorded. The current format
 // began again at 1 and then skipped to 7, so the versions 2 to 6 occur only in tables that had the legacy format.

@@ -6,7 +6,8 @@ import (
 )
 
 // NoteStatements keep named texts in the upkeep table, whose rows otherwise describe the periodic duties. A note's name
-// is in the column duty, and its text in last_error. The value of the column owner hides the row from [Upkeep.Duties].
+// is in the column duty, and its text in last_error. Its column owner is set to zeros, because [Upkeep.Duties] lists
+// only the rows without an owner.
 type NoteStatements interface {
 	// WriteNotes creates or replaces notes with distinct names, in one statement.
 	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error

@@ -21,7 +21,7 @@ import (
 //
 //   - Available: work runs at once.
 //   - Suspect (needsProbe): new work first waits for a probe. A transaction that times out leads here, and so does a
-//     failure on a shard.
+//     failure on a shard that may be an outage.
 //   - Unavailable (needsProbe and unavailable): a probe has failed, and an outage has begun.
 //
 // A successful probe makes the database available again. There is no background goroutine: [Outages.Hold] calls

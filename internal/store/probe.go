@@ -12,7 +12,8 @@ import (
 )
 
 // probe finds out whether the inbox can write: it stores a made-up event and rolls it back (see tryWriting). It returns
-// why that has failed, or nil if there is no evidence of an outage.
+// the reason of a failure, or nil if there is no evidence of an outage. So a probe that has not reached the server for
+// a reason inside this process, such as a busy or closed pool, also returns nil.
 func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
 	defer cancel()
@@ -27,7 +28,7 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 			return nil
 		}
 
-		broken := errors.As(err, new(*Failure))
+		broken := errors.As(err, new(*Failure)) // Tx.runAndEnd returns a Failure only for a broken connection
 		connMayBeStale := broken || o.db.Engine.ClassifyError(err) == Outage
 		anotherConnMayHelp := connMayBeStale && !o.db.isBackendLost(err)
 		if !anotherConnMayHelp || retriesLeft <= 0 || ctx.Err() != nil {
@@ -72,7 +73,7 @@ func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
 // CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
 func (o *Outages) CheckWritable(ctx context.Context) error {
 	kind := quickProbe
-	if o.unavailable.Load() {
+	if o.unavailable.Load() { // the cause may be a full disk, on which a small write can succeed
 		kind = spaceProbe
 	}
 

@@ -108,7 +108,7 @@ func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...an
 	}, statement, args...)
 }
 
-// Sightings runs a statement that returns the columns key, fingerprint and a condition.
+// Sightings runs a statement that returns the columns key, fingerprint, and a boolean for [Sighting].Matches.
 func (tx *Tx) Sightings(ctx context.Context, statement string, args ...any) (Sightings, error) {
 	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, s *Sighting) error {
 		return rows.Scan(key, &s.Fingerprint, &s.Matches)

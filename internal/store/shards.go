@@ -17,9 +17,9 @@ import (
 //
 //   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds the
 //     shard. Handlers run in routed transactions.
-//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. A shard's DB
-//     pins its transactions to that shard. The DB of the whole inbox pins them to the home shard, which has the rows
-//     that belong to no event.
+//   - A pinned transaction sends all statements to one shard, so it can use the same SQL as without sharding. A
+//     shard's DB pins its transactions to that shard. The DB of the whole inbox pins them to the home shard, which has
+//     the rows that belong to no event.
 
 // ShardKey is an int64 or a string that decides which shard has an event's rows. It is nil without sharding.
 type ShardKey driver.Value

@@ -2,19 +2,20 @@ package store
 
 import "context"
 
-// SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: an unused savepoint
-// that was set in advance or was not released.
+// SpareKeeper is a dialect on which setting or releasing a savepoint costs a round trip. Its transactions can keep a
+// spare: an unused savepoint that was set in advance or was not released.
 //
 // When a handler begins a transaction of its own, it gets a savepoint inside the inbox's transaction. A spare saves
 // round trips for that savepoint:
 //
-//  1. The claim sets the spare in its own round trip, or a handler's finished savepoint is not released. Both call
-//     [Tx.KeepSpare].
+//  1. A spare arises in one of two ways: the engine sends SAVEPOINT in the same round trip as the claim, or package
+//     session does not release a handler's finished savepoint. Both then call [Tx.KeepSpare].
 //  2. For the handler's next savepoint, package session calls [Tx.TakeSpare]. If no statement has run in the spare, it
 //     serves as it is. Otherwise RenewSpare replaces it.
 //  3. The commit ends a remaining spare at no cost.
 type SpareKeeper interface {
-	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
+	// CanKeepSpare reports, without a round trip, whether a finished savepoint may stay as the spare: its release would
+	// succeed, and RenewSpare can take the place of that release later.
 	CanKeepSpare(tx *Tx) bool
 	// RenewSpare returns one statement that ends the spare, keeps its writes, and sets a new savepoint of the same
 	// name.

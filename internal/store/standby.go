@@ -24,7 +24,8 @@ type Replicator interface {
 // stuckCommit is the duration after which a commit is suspect, because an operator or a watchdog may have cancelled it.
 const stuckCommit = time.Second
 
-// confirmCommit returns an error if the wait for a standby may have been cut short.
+// confirmCommit is called after a successful commit that began at start. It returns an error if the commit's wait for a
+// standby may have been cut short, and cannot be made up for.
 func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
 	replicator, ok := tx.db.Engine.(Replicator)
 	if !ok {
@@ -46,8 +47,9 @@ func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
 	return nil
 }
 
-// ConfirmRecord prepares the ack of an event that the transaction has found on record. If [Tx].Replicated is set, the
-// record may be missing on the standby, and the message must not be acked before this transaction is committed.
+// ConfirmRecord is called before the ack of an event that the transaction has found on record. If [Tx].Replicated is
+// set, the record may be missing on the standby. ConfirmRecord then makes this transaction's commit wait until the
+// standby has the record, so the caller must commit before it acks.
 func (tx *Tx) ConfirmRecord(ctx context.Context, key identity.Key) error {
 	if replicator, ok := tx.db.Engine.(Replicator); ok && tx.Replicated {
 		return replicator.TouchRecord(ctx, tx, key)

@@ -7,7 +7,7 @@ import (
 )
 
 // Exec runs one of the inbox's own statements, and returns the number of rows affected. The statement may have
-// placeholders for tables, see [Tables.Fill]. It is sent in its prepared form if there is one, and otherwise as text.
+// placeholders for tables, see [Tables.Fill]. It is sent as a prepared statement or as text; Tx.prepared decides.
 func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
 	err = tx.withGrace(ctx, func(ctx context.Context) (err error) {
 		affected, err = tx.exec(ctx, statement, args)
@@ -126,7 +126,7 @@ func (tx *Tx) asText(statement string, args []any) (string, []any, error) {
 	return inlined, nil, err
 }
 
-// execText sends a statement that has no prepared form (see Tx.prepared).
+// execText sends a statement for which Tx.prepared has returned nil.
 func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
 	if !tx.autocommits() {
 		return tx.SQL.ExecContext(ctx, statement, args...)
@@ -143,7 +143,8 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 	return stmt.ExecContext(ctx, args...)
 }
 
-// queryText sends a query that has no prepared form.
+// queryText sends a query for which Tx.prepared has returned nil. Unlike execText, it takes no precaution against a
+// pooler, so a query without a transaction must have no arguments.
 func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
 	if tx.autocommits() {
 		return tx.Conn.QueryContext(ctx, statement, args...)

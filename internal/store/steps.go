@@ -15,7 +15,8 @@ import (
 // inbox.Once gets a StepKeeper before it calls the user's function, calls Keep afterwards, and finally calls Close.
 // There are two situations:
 //
-//   - The handler has no open transaction. Keep takes a connection from the pool, and waits as long as necessary.
+//   - The handler has no open transaction. Keep takes a connection from the pool, and also waits for the end of an
+//     outage, up to [LongestHold].
 //   - The handler has an open transaction, so Keep needs a second connection. The StepKeeper reserves it before the
 //     user's function runs. Keep has a time limit, because it may be waiting for the handler's own locks.
 type StepKeeper struct {
@@ -124,7 +125,8 @@ func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, ma
 	return tx.db.Ledger.KeepStep(ctx, tx, event.Key, step.Name, result)
 }
 
-// isFinished reports whether an event is processed and has no stored message.
+// isFinished reports whether an event is processed and has no stored message. If lockMessage is set, it waits for a
+// transaction that has locked the message, such as an erasure.
 func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bool, error) {
 	if stored, err := tx.db.Ledger.HasMessage(ctx, tx, event.Key, lockMessage); stored || err != nil {
 		return false, err

@@ -17,7 +17,7 @@
 //	failure.go   after an error, decide whether the message or the database is responsible
 //	outage.go    wait until a probe (probe.go) finds the database available again
 //
-// The inbox's own transactions, in which no user code runs, begin in readwrite.go. This file declares what an engine
+// The inbox's own transactions, in which no user code runs, begin in readwrite.go. store.go declares what an engine
 // must implement, and the errors and the time that all engines share.
 package store
 
@@ -52,7 +52,8 @@ import (
 //   - schema.AccessControl: the server has row-level security.
 //   - schema.StatementAdapter: some servers need migrations to be rewritten.
 //
-// Package session declares further optional interfaces, which describe how the server's transactions behave.
+// Further optional interfaces are declared where they are used: busyReporter and hangUpEngine in this package, and
+// those that describe how the server's transactions behave in the packages session and batch.
 type Engine interface {
 	Dialect
 	Ledger

@@ -68,7 +68,8 @@ type Tx struct {
 	beforeExec  atomic.Pointer[string]      // see PrecedeNextExec
 	restore     atomic.Pointer[restoration] // see RestoreWith
 
-	committing sync.Mutex // held by Commit, which may still use the connection after the transaction; guards committed
+	// committing guards committed. Commit holds it to its end, because confirmCommit may still use the connection.
+	committing sync.Mutex
 	committed  bool
 	endsOnce   sync.Once
 	lost       bool // the result of End
@@ -80,8 +81,8 @@ func (tx *Tx) Commit(ctx context.Context) error {
 	tx.committing.Lock()
 	defer tx.committing.Unlock()
 
-	// On an in-memory database, the end of ctx starts the rollback in another goroutine (see beginSQL). Do not commit
-	// before that goroutine has run.
+	// On an in-memory database, the end of ctx starts the rollback in another goroutine (see beginSQL). That
+	// goroutine may not have run yet, so refuse the commit here.
 	if tx.inMemory && ctx.Err() != nil {
 		return statementError{ctx.Err()}
 	}

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 )
 
-// This file has the package's two uses of the stack, because .golangci.yml permits that file by file: the stack trace
-// of a recovered panic ([StackOf]), and the id of the calling goroutine ([Goroutine]).
+// The package reads the stack for two things: the trace of a recovered panic ([StackOf]), and the id of the calling
+// goroutine ([Goroutine]). Both are in this file, because .golangci.yml lists the files that may read the stack.
 
 // panicError describes a recovered panic.
 type panicError struct{ text, stack string }
@@ -61,8 +61,8 @@ func panicStack() string {
 // Goroutine identifies the calling goroutine. It costs microseconds, so use it only where contexts cannot tell callers
 // apart.
 //
-// If [IdentifiesGoroutines] returns false, each call returns a different id. Work then counts as another goroutine's,
-// so a rollback that would undo it fails the attempt instead of losing the work.
+// If [IdentifiesGoroutines] returns false, each call returns a different id. That is the safe side: all work then
+// seems to come from other goroutines, so a rollback that would undo such work fails the attempt instead of losing it.
 func Goroutine() string { return goroutineOrUnique(IdentifiesGoroutines()) }
 
 var uniqueIDs atomic.Uint64

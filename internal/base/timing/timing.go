@@ -30,12 +30,13 @@ type Durations struct {
 	// CloseTimeout is how long an ending subscription waits for handlers. Afterwards their leases expire.
 	CloseTimeout time.Duration
 
-	// Slot is how long a function may run before its batch slot is given away, and the events that share its
-	// transaction are processed without it. The function may be waiting for one of them. A slower commit only gives its
-	// slot away.
+	// Slot is how long one step of a batch, such as a handler, may take. The batch's slot then goes to other events,
+	// and the events that share the transaction are processed without the slow handler, which may be waiting for one of
+	// them. A batch with a slow commit only loses its slot.
 	Slot time.Duration
-	// Throttle is how long a transaction of a consumer with conflicts waits for other transactions while none of them
-	// ends. The running handler may be waiting for it.
+	// Throttle limits the wait of a handler whose consumer runs fewer transactions at once because of conflicts. If no
+	// running transaction ends for this long, the handler begins anyway, because a running handler may be waiting for
+	// it.
 	Throttle time.Duration
 	// Reserve is how long a step of inbox.Once waits for a second connection. If all handlers need one, the pool may
 	// have none left. It is also how long a handler leaves the pool's last connection to others while no further

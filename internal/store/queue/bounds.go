@@ -29,6 +29,7 @@ type bounds struct {
 // maxBounds limits the memory to a few megabytes.
 const maxBounds = 64 << 10
 
+// of returns the bound of each ordering key, or 0 for a key without a bound.
 func (b *bounds) of(order []store.OrderingKey) []int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,7 +47,7 @@ func (b *bounds) raise(active activeSeqs) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if b.server == "" {
+	if b.server == "" { // the engine needs no bounds, or they have just been reset
 		return
 	}
 

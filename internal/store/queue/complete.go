@@ -13,16 +13,16 @@ import (
 type Completion struct {
 	store.Token
 	OrderingKey store.OrderingKey
-	Seq         int64
+	Seq         int64 // see Leased.Seq
 	Outcome     Outcome
-	Delay       time.Duration
-	Err         string
-	History     HistoryWrite // zero if there is nothing to record
-	Blocks      bool         // as a dead letter, the message blocks its ordering key
-	BlockedName string       // the printable ordering key that it blocks, or ""
-	Published   bool         // the event's outputs are published, so they can be deleted
-	Forgets     bool         // with Done: a failure was acked, so delete the record too, unless it is processed
-	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
+	Delay       time.Duration // until the message is due again
+	Err         string        // becomes the message's last error
+	History     HistoryWrite  // zero if there is nothing to record
+	Blocks      bool          // as a dead letter, the message blocks its ordering key
+	BlockedName string        // the printable ordering key that it blocks, or ""
+	Published   bool          // the event's outputs are published, so they can be deleted
+	Forgets     bool          // with Done: a failure was acked, so delete the record too, unless it is processed
+	PoisonCopy  *PoisonCopy   // saved if the message becomes a dead letter; may be nil
 }
 
 // Outcome is what happens to a leased message at the end of its lease.

@@ -12,6 +12,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file serves a deprecated use of inbox.WithMaxAttempts, as an option of inbox.New. The middleware then counts the
+// attempts at a message that stays with the broker, and finally stores the message as a dead letter.
+
 const attemptStepPrefix = "inbox attempt "
 
 // countTimeout limits a write of an AttemptCounter, in case the server does not answer.

@@ -35,8 +35,8 @@ type OrderedStatements interface {
 	// Unfinished looks events up, and sets Matches for each event whose message has to be stored again. Such an event
 	// has no stored message, and either is unprocessed, or has outputs that are not published.
 	Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error)
-	// StoreMessages stores the messages of a queue, and returns the last message's seq. data has the concatenated
-	// encodings, because drivers and servers are slow with lists of long values.
+	// StoreMessages stores the messages of a queue, and returns the highest seq, or 0 if no bounds depend on it. data
+	// has the concatenated encodings, because drivers and servers are slow with lists of long values.
 	StoreMessages(
 		ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, data []byte, messages []Message,
 	) (last int64, err error)
@@ -78,9 +78,10 @@ type OrderedStatements interface {
 	// Block makes dead letters block their ordering keys, by setting their not_before to [store.Never]. Requeue clears
 	// that.
 	Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error
-	// MakeDue makes the oldest message due for each unblocked ordering key without a due message. It returns the seq of
-	// each key's due message, or 0 if that message was requeued. bounds has one seq per ordering key, before which the
-	// key has only dead letters and requeued messages.
+	// MakeDue makes the oldest message due for each unblocked ordering key without a due message. bounds has one seq
+	// per ordering key, before which the key has only dead letters and requeued messages. MakeDue returns the keys' new
+	// bounds, usually the seqs of their due messages. A requeued message never yields a bound, and an engine that needs
+	// no bounds returns nil.
 	MakeDue(
 		ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64,
 	) (map[store.OrderingKey]int64, error)

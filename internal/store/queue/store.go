@@ -16,8 +16,9 @@ import (
 )
 
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
-// the same consumer. The leases last at least lease.Duration from start on. After an error, call Store again with the
-// same lease: it then finds the messages that the earlier call has leased.
+// the same consumer. A message that is stored leased stays leased for at least lease.Duration after the returned time
+// start. After an error, call Store again with the same lease. The failed call may have committed, and the new call
+// then finds the messages that it has leased.
 //
 // Store runs one transaction, which has these steps:
 //
@@ -25,6 +26,9 @@ import (
 //  2. Store finds the messages that an earlier call has leased, and the ordering keys that are held.
 //  3. buildRows decides what becomes of each arrival (see findings.place), and encodes the messages.
 //  4. Store inserts the messages, and makeStoredDue makes the first message of each ordering key due.
+//
+// If the last step finds that the numbering of messages was reset (errNumbering), Store repairs the numbering, and runs
+// the transaction once more.
 func (q *Queue) Store(
 	ctx context.Context, topic string, lease *Lease, arrivals []Arrival,
 ) (stored []Result, start time.Time, err error) {
@@ -90,7 +94,7 @@ type Arrival struct {
 	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and its ordering key is not held
-	Unclaimed   bool          // [store.Ledger.Unclaim] has left it unprocessed; Lease applies as if it were new
+	Unclaimed   bool          // [store.Ledger.Unclaim] has left the event unprocessed; Lease applies as if it were new
 	Delay       time.Duration // how long the message waits before it is due
 	Refused     error         // why it becomes a dead letter, if it is new
 	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
@@ -106,7 +110,7 @@ type Result uint8
 // The results of storing.
 const (
 	StoredBefore Result = iota // a duplicate
-	StoredDue                  // due for any worker
+	StoredDue                  // for any worker, after its delay and in its turn
 	StoredLeased               // leased by the caller
 	StoredDead                 // a dead letter, because it was refused
 	StoredBehind               // not leased, because its ordering key is held
@@ -119,7 +123,7 @@ type Message struct {
 	OrderingKey store.OrderingKey
 	Leased      bool
 	Delay       time.Duration
-	Refused     string
+	Refused     string // the last error of a dead letter; "" for any other message
 	Start, Size int
 }
 
@@ -315,8 +319,8 @@ func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings)
 }
 
 // makeStoredDue calls makeNextDue for the ordering keys of messages that were just stored. It returns errNumbering if
-// an older message of these keys has a higher seq than lastSeq, which is the seq of the last new message. lastSeq is 0
-// if the engine needs no such check.
+// an older message of these keys has a higher seq than lastSeq, which is the result of StoreMessages. lastSeq is 0 if
+// the engine needs no such check.
 func (q *Queue) makeStoredDue(
 	ctx context.Context, tx *store.Tx, order []store.OrderingKey, lastSeq int64, active activeSeqs,
 ) error {
