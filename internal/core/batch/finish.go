@@ -56,7 +56,7 @@ func (r *batch) dismissMembers(failedAfterCalls bool) (finished int) {
 		ran := m.HasRun()
 		unreached = unreached && !ran
 
-		switch w := r.waiting[i]; {
+		switch w := r.waiters[i]; {
 		case w == nil: // the member has already left the batch, see giveUp
 		case m.Outcome == attempt.Unclaimed:
 			// The sizer ignores repeated calls. With inbox.Batch it must count them: the function returns one error for
@@ -66,7 +66,7 @@ func (r *batch) dismissMembers(failedAfterCalls bool) (finished int) {
 			r.requeue(i, alone)
 		default:
 			finished++
-			r.waiting[i] = nil
+			r.waiters[i] = nil
 
 			b.forgetRunning(w.call)
 			w.turn <- turn{member: m}
@@ -91,12 +91,12 @@ func (b *Batches) endingOf(err error) ending {
 
 // requeue moves a member to the front of the queue. The caller holds Batches.mu.
 func (r *batch) requeue(i int, alone bool) {
-	w := r.waiting[i]
+	w := r.waiters[i]
 	if w == nil {
 		return
 	}
 
-	r.waiting[i] = nil
+	r.waiters[i] = nil
 	w.alone = alone
 	r.batches.forgetRunning(w.call)
 	r.batches.waiting = slices.Insert(r.batches.waiting, 0, w)

@@ -74,7 +74,7 @@ func (r *batch) giveUp() {
 
 	const alone = true
 
-	for i := range slices.Backward(r.waiting) {
+	for i := range slices.Backward(r.waiters) {
 		if disband && r.Members[i] != running {
 			r.requeue(i, alone)
 		}

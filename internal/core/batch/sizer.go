@@ -64,8 +64,8 @@ func (s *sizer) size(callTime float64) int {
 	return max(1, int(size))
 }
 
-// observe learns from a finished transaction, which the strategy under has started.
-func (s *sizer) observe(under strategy, o observation) {
+// observe learns from a finished transaction. startedBy is the strategy that was active when the transaction began.
+func (s *sizer) observe(startedBy strategy, o observation) {
 	s.subtransactions = max(s.subtransactions, float64(o.subtransactions))
 
 	if o.calls == 0 || o.repeated {
@@ -88,12 +88,12 @@ func (s *sizer) observe(under strategy, o observation) {
 		s.narrowTime = perCall
 		s.fastestCall = o.fastestCall.Seconds()
 	case committed:
-		s.averageTimings(under, o, perCall)
+		s.averageTimings(startedBy, o, perCall)
 	}
 }
 
 // averageTimings adds a committed transaction to the moving averages. perCall is its time per handler call, in seconds.
-func (s *sizer) averageTimings(under strategy, o observation, perCall float64) {
+func (s *sizer) averageTimings(startedBy strategy, o observation, perCall float64) {
 	s.timings++
 	weight := 1 / float64(min(s.timings, timingWindow))
 	s.handlerTime += weight * (perCall - s.handlerTime)
@@ -103,7 +103,7 @@ func (s *sizer) averageTimings(under strategy, o observation, perCall float64) {
 	s.overhead += weight * (overhead - s.overhead)
 	s.leastOverhead = recentMinimum(s.leastOverhead, overhead, weight)
 
-	if under == narrow {
+	if startedBy == narrow {
 		s.narrowTime += weight * (perCall - s.narrowTime)
 	}
 }

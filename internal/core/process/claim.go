@@ -38,9 +38,7 @@ func (m *Member) InsertRecord(ctx context.Context, ev store.Event) (inserted boo
 // LookUp reads a record into m.Record. It returns Duplicate if the event is processed, Stored if it is not, and
 // Unclaimed if it has no record.
 func (m *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.Outcome, err error) {
-	const withOutputs = true
-
-	m.Record, err = m.DB().Ledger.Record(ctx, m.StoreTx(), key, withOutputs)
+	m.Record, err = m.DB().Ledger.Record(ctx, m.StoreTx(), key, store.WithOutputs)
 	switch {
 	case err != nil || !m.Record.Known:
 		return attempt.Unclaimed, err

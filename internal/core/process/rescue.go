@@ -42,9 +42,7 @@ func (t *Transaction) RescueOutputs() {
 				return err
 			}
 
-			const withOutputs = true
-
-			record, err := db.Ledger.Record(ctx, own, event.Key, withOutputs)
+			record, err := db.Ledger.Record(ctx, own, event.Key, store.WithOutputs)
 			if err == nil && record.Processed && len(record.Outputs) == 0 {
 				_, err = db.Ledger.StoreOutputs(ctx, own, event.Key, relay.Row(outputs))
 			}

@@ -64,7 +64,7 @@ type Relay struct {
 // Publish returns the handler's returned messages if they have a recipient and are still unpublished. It does so even
 // with an error, unless they would overtake a failed message of their topic.
 func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
-	p, left, isFirst := r.takeTurn(ctx, d)
+	p, left, fromDelivery := r.takeTurn(ctx, d)
 
 	defer func() {
 		if ctx.Err() != nil || r.HasStopped() { // the router is closing, and the process may exit before the next save
@@ -91,7 +91,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		store.Sleep(ctx, p.backoff)
 	}
 
-	if isFirst && d.ranHandler() { // the router gets the very messages that the handler has just returned
+	if fromDelivery && d.ranHandler() { // the router gets the very messages that the handler has just returned
 		returned = d.Outputs.Returned
 	} else {
 		returned = r.Publishers.Detach(ctx, left.Returned)

@@ -162,7 +162,8 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	isOwn := p.Handles(consumer)
-	if (!isOwn && !p.mayAdopt(consumer)) || p.isBeingPublished(w.Key) {
+	mayResend := isOwn || p.mayAdopt(consumer)
+	if !mayResend || p.isBeingPublished(w.Key) {
 		return nil
 	}
 
@@ -191,10 +192,8 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 // readOutputs returns the saved outputs of an event. Outputs that cannot be decoded are no error, because they are left
 // to a newer version.
 func readOutputs(ctx context.Context, shard *store.DB, key identity.Key) (wire.Outputs, error) {
-	const withOutputs = true
-
 	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) {
-		return shard.Ledger.Record(ctx, tx, key, withOutputs)
+		return shard.Ledger.Record(ctx, tx, key, store.WithOutputs)
 	})
 	if err != nil {
 		return wire.Outputs{}, err

@@ -21,18 +21,18 @@ import (
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of
 // them. If the other delivery makes no progress, both publish. The caller must call endTurn.
 //
-// isFirst reports that left consists of the messages of d.Outputs, and not of the messages that an earlier delivery has
+// fromDelivery reports that left consists of the messages of d.Outputs, and not of the messages that an earlier delivery has
 // left in memory.
-func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
+func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, fromDelivery bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	known := r.awaitTurn(ctx, d)
-	p, isFirst = mergeProgress(known, d.Outputs)
+	p, fromDelivery = mergeProgress(known, d.Outputs)
 	p.beginTurn(d, r.DB.Timing.Send)
 	r.remember(p)
 
-	return p, p.left, isFirst
+	return p, p.left, fromDelivery
 }
 
 // awaitTurn waits until no delivery has the turn and no router has the returned messages, and returns the progress of
