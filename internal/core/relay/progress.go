@@ -66,40 +66,6 @@ func newProgress(outputs wire.Outputs) *progress {
 	return &progress{left: outputs}
 }
 
-func (r *Relay) withLock(fn func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	fn()
-}
-
-// update calls change under the lock, and has p saved. If p was forgotten meanwhile, update remembers it again, unless
-// another progress has taken its place.
-func (r *Relay) update(p *progress, change func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	change()
-	if r.events[p.event.Key] == nil || r.events[p.event.Key] == p {
-		r.remember(p)
-	}
-}
-
-// remember keeps p in memory, and schedules a save. The caller holds r.mu.
-func (r *Relay) remember(p *progress) {
-	if r.events == nil {
-		r.events = make(map[identity.Key]*progress)
-	}
-
-	r.events[p.event.Key] = p
-	p.usedAt = time.Now()
-
-	if !r.scheduled {
-		r.scheduled = true
-		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
-	}
-}
-
 // noteCall records that a call of a publisher begins.
 func (p *progress) noteCall(limit time.Duration) {
 	p.calledAt = time.Now()
@@ -220,4 +186,38 @@ func (p *progress) dropReturned() {
 	p.left.Returned = nil
 	p.left.Routed = nil
 	p.changes++
+}
+
+func (r *Relay) withLock(fn func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	fn()
+}
+
+// update calls change under the lock, and has p saved. If p was forgotten meanwhile, update remembers it again, unless
+// another progress has taken its place.
+func (r *Relay) update(p *progress, change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	change()
+	if r.events[p.event.Key] == nil || r.events[p.event.Key] == p {
+		r.remember(p)
+	}
+}
+
+// remember keeps p in memory, and schedules a save. The caller holds r.mu.
+func (r *Relay) remember(p *progress) {
+	if r.events == nil {
+		r.events = make(map[identity.Key]*progress)
+	}
+
+	r.events[p.event.Key] = p
+	p.usedAt = time.Now()
+
+	if !r.scheduled {
+		r.scheduled = true
+		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
+	}
 }
