@@ -69,7 +69,7 @@ func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtak
 
 	switch {
 	case began:
-		wait.Signal(c.linked)
+		wait.Signal(c.catchUpBegan)
 	case gap && c.catchUp.isRunning():
 		c.endCatchUp()
 
@@ -121,7 +121,7 @@ func (c *consumer) finishArrival() {
 func (c *consumer) runCatchUps(ctx context.Context) {
 	for {
 		select {
-		case <-c.linked:
+		case <-c.catchUpBegan:
 			c.awaitUnacked(ctx)
 		case <-ctx.Done():
 			return

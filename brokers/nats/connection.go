@@ -67,9 +67,9 @@ func presetOptions() []nats.Option {
 
 // clientEvents receives the callbacks of a subscriber's client, and passes them on to the user's callbacks.
 type clientEvents struct {
-	logger watermill.LoggerAdapter
-	next   atomic.Pointer[disconnect]
-	logged preset.LogLimit // limits the logging of asynchronous errors, which can occur for every message
+	logger   watermill.LoggerAdapter
+	nextLoss atomic.Pointer[disconnect]
+	logged   preset.LogLimit // limits the logging of asynchronous errors, which can occur for every message
 }
 
 // disconnect is the next loss of the connection.
@@ -80,7 +80,7 @@ type disconnect struct {
 
 func newClientEvents(logger watermill.LoggerAdapter) *clientEvents {
 	e := &clientEvents{logger: logger}
-	e.next.Store(&disconnect{happened: make(chan struct{})})
+	e.nextLoss.Store(&disconnect{happened: make(chan struct{})})
 
 	return e
 }
@@ -92,7 +92,7 @@ func (e *clientEvents) install(o *nats.Options) {
 	deprecated := o.DisconnectedCB // the client ignores it once DisconnectedErrCB is set
 
 	o.DisconnectedErrCB = func(conn *nats.Conn, err error) {
-		d := e.next.Swap(&disconnect{happened: make(chan struct{})})
+		d := e.nextLoss.Swap(&disconnect{happened: make(chan struct{})})
 		d.cause = cmp.Or(err, errDisconnected)
 		close(d.happened)
 
@@ -107,9 +107,9 @@ func (e *clientEvents) install(o *nats.Options) {
 		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
 		senderHandlesIt := strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`) ||
 			strings.Contains(err.Error(), `"$JS.API.STREAM.INFO.`)
-		denied := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) || senderHandlesIt)
+		expectedDenial := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) || senderHandlesIt)
 
-		if !broken && !denied && e.logged.Due(nil, time.Now()) {
+		if !broken && !expectedDenial && e.logged.Due(nil, time.Now()) {
 			bridge.LogError(e.logger, "nats-client-error", err, nil)
 		}
 
