@@ -57,8 +57,8 @@ func newConnection(config wmamqp.ConnectionConfig, set settings, logger watermil
 	return c, nil
 }
 
-// reusableConfig returns a configuration of the client that is good for more than one connection: the client blanks the
-// passwords in values of its own types as soon as it has connected.
+// reusableConfig returns a copy of the client's configuration that is good for more than one connection. The original
+// is not: once the client has connected, it blanks the password in each PlainAuth and AMQPlainAuth.
 func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
 	kept := amqp.Config{}
 	if config.AmqpConfig != nil {

@@ -134,7 +134,7 @@ func (c *consumer) consume(ctx context.Context, l link) {
 
 	watching.Go(func() {
 		c.watch(ctx, l)
-		src.Drop(errLost)
+		src.Drop(errLost) // the channel is closed, so feed and end must not wait any longer
 	})
 
 	subscribeEnded := c.feed(ctx, src, l)
@@ -206,8 +206,9 @@ func (c *consumer) watch(ctx context.Context, l link) {
 	}
 }
 
-// end lets running handlers finish. An ordered consumer is not cancelled first: another consumer would get messages
-// whose keys are still being handled here, or would overtake the messages that wait here.
+// end lets running handlers finish. It first cancels the consumer on the server, unless the messages are ordered:
+// another consumer would then get messages whose keys are still being handled here, or would overtake the messages that
+// wait here.
 func (c *consumer) end(src *prefetch.Source, l link) {
 	ordered := c.settings.OrderingKey != nil || c.settings.Prefetch == 1
 	if ordered {

@@ -123,7 +123,8 @@ func (q queue) with(d difference) queue {
 		q.durable = d.current == true
 	case d.property == "auto_delete":
 		q.autoDelete = d.current == true
-	case d.property == amqp.QueueTypeArg && d.current != amqp.QueueTypeQuorum: // a quorum queue takes the default case
+	case d.property == amqp.QueueTypeArg && d.current != amqp.QueueTypeQuorum:
+		// The type quorum is left to the default case, which keeps the delivery limit.
 		q.arguments[amqp.QueueTypeArg] = d.current
 		if d.current == nil { // RabbitMQ 3 does not record the default type
 			q.arguments[amqp.QueueTypeArg] = amqp.QueueTypeClassic

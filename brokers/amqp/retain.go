@@ -10,13 +10,16 @@ import (
 // queue takes back a consumer's messages in the order of their latest delivery, so a message that was requeued even
 // once would reach the next consumer behind its successors.
 //
-// The server does not see these retries, so the subscriber enforces the delivery limit. Package prefetch calls retain
-// after each failure, and calls delivery.Nack once retain returns false:
+// The server does not see these retries, so the subscriber enforces the delivery limit. After a failure, package
+// prefetch asks retain, and calls delivery.Nack if retain returns false:
 //
 //	the delivery limit is   the message is retained           and then
 //	known                   until the limit is used up        rejected for good
 //	known to be unlimited   without an end
 //	unknown                 until retainTimeout has passed    requeued
+//
+// A requeued message that comes back while its key waits for it is not retained again. With NoRequeueOnNack, no message
+// is retained.
 
 const (
 	deliveryCountHeader = "x-delivery-count"

@@ -45,7 +45,7 @@ type topology struct {
 	queue               queue      // the last known properties, with which a deleted queue is created again
 	ensured             bool       // ensure has succeeded before, so a part that is missing now was deleted
 	weaknesses, logged  string     // the weaknesses that ensure has last found, and that logWeaknesses has last logged
-	mayInspect, mayBind bool       // false once the server has refused; watch then stops asking, to spare its log
+	mayInspect, mayBind bool       // false after a refusal; watch does not ask again, as the server logs each refusal
 	checkInterval       time.Duration
 }
 
@@ -80,6 +80,7 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
+	// restoreExchange has only looked an existing exchange up. A declaration also compares its properties.
 	err = t.connection.withChannel(ctx, declareFanout(t.exchangeName))
 	if err != nil && !hasCode(err, amqp.AccessRefused) {
 		return err

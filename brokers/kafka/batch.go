@@ -5,7 +5,8 @@ import (
 )
 
 // isBatchRefusal reports whether Kafka has refused a whole batch for its size, or for one of its records. Kafka has
-// then stored none of the records. Unlike Java's producer, sarama does not split such a batch.
+// then stored none of the records. Unlike Java's producer, sarama does not split such a batch, so Publisher.Publish
+// sends each record again through a client from withoutBatching.
 func isBatchRefusal(err error) bool {
 	return isAny(err, sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidRecord)
 }
@@ -22,6 +23,7 @@ func withoutBatching(client sarama.Client) sarama.Client {
 	return reconfigured{client, &config}
 }
 
+// reconfigured is a client that reports another configuration to the producers that are made from it.
 type reconfigured struct {
 	sarama.Client
 	config *sarama.Config

@@ -43,6 +43,7 @@ func checkTopicAndGroup(client sarama.Client, topic, group string) error {
 	return nil
 }
 
+// isPermanent reports whether err is a denial of access or an invalid name, which a retry would not solve.
 func isPermanent(err error) bool {
 	return isAny(err, sarama.ErrTopicAuthorizationFailed, sarama.ErrGroupAuthorizationFailed,
 		sarama.ErrClusterAuthorizationFailed, sarama.ErrInvalidTopic, sarama.ErrInvalidGroupId)

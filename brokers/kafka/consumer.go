@@ -32,8 +32,9 @@ type consumer struct {
 	lastStamp  topicStamp            // the previous session's stamp; only the goroutine of run uses it
 }
 
-// minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered
-// records in seconds. It is also how far a partition gets beyond a record that is never finished.
+// minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. The distance is how many records a
+// partition may get ahead of its oldest unfinished record, and so how many a crash can redeliver. An inbox skips this
+// many duplicates in seconds.
 const minDistance = 1 << 14
 
 func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields watermill.LogFields) *consumer {

@@ -25,7 +25,7 @@ const deliverAll int64 = 0
 // offset that is out of range. sarama then starts at Consumer.Offsets.Initial, the newest or the oldest record, without
 // saying so. resolveStartOffset makes that start the group's offset, and logs which records are skipped or repeated.
 //
-// It does neither for a group without an offset whose user has configured OffsetOldest.
+// It does neither if the group has no offset, and the user of NewSubscriber has configured OffsetOldest.
 func (a *assignment) resolveStartOffset(
 	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets,
 ) (int64, error) {

@@ -72,7 +72,7 @@ type clientEvents struct {
 	logged   preset.LogLimit // limits the logging of asynchronous errors, which can occur for every message
 }
 
-// disconnect is the next loss of the connection.
+// disconnect is the next loss of the connection. Watchers wait for happened, and then load the following disconnect.
 type disconnect struct {
 	happened chan struct{}
 	cause    error // set before happened is closed

@@ -6,7 +6,7 @@ const (
 	// shareInterval is how often a subscription compares what it holds with its share.
 	shareInterval      = 250 * time.Millisecond
 	intervalsPerSecond = int(time.Second / shareInterval)
-	// averagedDeliveries is the number of deliveries over which the gap is averaged.
+	// averagedDeliveries is the number of deliveries over which [shareEstimate] averages the gap between their numbers.
 	averagedDeliveries = 64
 	// maxGap keeps the deliveries during a lost connection from counting as many members.
 	maxGap = 16
@@ -15,8 +15,8 @@ const (
 )
 
 // shareEstimate estimates a subscription's share of its consumer's unacked messages. The server does not report the
-// members of a queue group, but it numbers the deliveries to all of them. The average gap between the numbers that
-// one member sees is therefore the number of other members.
+// members of a queue group, but it numbers the deliveries to all of them. The average gap between the numbers that one
+// member sees is therefore the number of other members. For example, the numbers 1, 4 and 7 have gaps of 2.
 type shareEstimate struct {
 	lastNumber     uint64  // the number of the latest delivery
 	otherMembers   float64 // the average gap

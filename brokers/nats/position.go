@@ -114,6 +114,7 @@ func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamI
 		start(nats.DeliverAllPolicy, 0, nil)
 	case floor > 0:
 		start(nats.DeliverByStartSequencePolicy, floor+1, nil)
+	// Without a known floor, the old policy applies, unless it would now select a later start.
 	case config.DeliverPolicy == nats.DeliverNewPolicy:
 		start(nats.DeliverByStartTimePolicy, 0, &deleted.Created)
 	case config.DeliverPolicy == nats.DeliverLastPolicy || config.DeliverPolicy == nats.DeliverLastPerSubjectPolicy:

@@ -23,12 +23,12 @@ const (
 
 // end lets running handlers finish, and gives all other messages back to the server. It takes three steps:
 //
-//  1. It waits for the handlers while it is still subscribed, for the time stay.
+//  1. It waits for the handlers while it is still subscribed.
 //  2. It receives the messages that are in transit, and unsubscribes.
 //  3. It waits for the remaining handlers until CloseTimeout, and returns the unhandled messages.
 //
-// The handlers' contexts end after the time grace. stay is normally closeStay, but in two cases it is the whole
-// CloseTimeout:
+// The handlers' contexts end after a third of CloseTimeout. The wait of step 1 normally lasts at most closeStay, but in
+// two cases it may take the whole CloseTimeout:
 //
 //   - With an ordering key, so that no other subscriber gets a message whose key is being handled.
 //   - If the consumer is not durable, because the server would delete the consumer and miss the acks.

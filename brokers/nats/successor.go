@@ -34,7 +34,8 @@ const (
 	successorSuffix = ".successor"
 )
 
-// completeTakeover continues at the position of the consumer that Watermill's subscriber has deleted.
+// completeTakeover creates the successor after floor, and subscribes to it. It is called when Watermill's consumer has
+// been deleted, or when keepWaiting gives up waiting for the deletion of a pull consumer.
 func (w *watcher) completeTakeover(stream *nats.StreamInfo, floor uint64) error {
 	bookmarked := w.takeover.mark != nil
 
@@ -50,8 +51,9 @@ func (w *watcher) completeTakeover(stream *nats.StreamInfo, floor uint64) error 
 			"nats_start_sequence": successor.Config.OptStartSeq,
 		}))
 
-	// trackTakeover rewrites a bookmark that holds messages after half of shortLifetime. If the last write is older
-	// than shortLifetime, the bookmark may have expired during an outage.
+	// The stream may have removed messages while the service had no consumer, unless the bookmark has held them.
+	// continueHolding rewrites such a bookmark after half of shortLifetime. So if the last write is older than
+	// shortLifetime, the bookmark may have expired during an outage.
 	keptByBookmark := w.takeover.holdsMessages() && time.Since(w.takeover.markedAt) <= shortLifetime
 	if !keptByBookmark {
 		w.audit.reportRemovals(nats.ErrConsumerNotFound, stream, successor)

@@ -24,10 +24,15 @@ import (
 // If Watermill's subscriber is killed, the deletion never comes. That matters only on an interest stream, which drops
 // the messages that no consumer needs. There, the bookmark holds the messages, so the takeover stops after a period
 // (stopHolding).
+//
+// For step 1, the server says only that the consumer has a subscriber, which may also be another preset. So an instance
+// that has found no need for a takeover answers requests on a presence subject (ruleOutTakeover), and a starting
+// instance asks there (isUsedByPreset).
 
 const (
-	// takeoverInterval is how often a subscription looks up a consumer of Watermill during the first takeoverPeriod.
-	// The successor repeats the messages that other instances have acked since the last lookup.
+	// takeoverInterval is how often a subscription looks up a consumer of Watermill during the first takeoverPeriod,
+	// and for as long as its bookmark holds messages. The successor repeats the messages that other instances have
+	// acked since the last lookup.
 	takeoverInterval = 200 * time.Millisecond
 	takeoverPeriod   = 10 * time.Minute
 	// holdPeriod limits a takeover on an interest stream, and the life of its abandoned bookmark. The takeover needs a
@@ -66,7 +71,7 @@ func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
 
 	switch {
 	case t == nil:
-		c.leaveTakeover() // stops the answers for an earlier deliver subject
+		c.leaveTakeover() // ends the presence subscription of an earlier deliver subject, if any
 		c.considerTakeover(info)
 	case t.isReplacedBy(info):
 		c.retireBookmark(t.mark)
@@ -80,9 +85,9 @@ func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
 	}
 }
 
-// isReplacedBy reports whether info describes a replacement of the consumer that is being taken over. The creation
-// times decide. isSameConsumer tolerates a small difference between them, but if the deliver subject has changed too,
-// they must be exactly equal.
+// isReplacedBy reports whether info describes a replacement of the consumer that is being taken over. A replacement has
+// another creation time. isSameConsumer ignores a small difference between the times, but if the deliver subject has
+// changed too, any difference counts.
 //
 // A new deliver subject alone is no replacement: Watermill's subscriber unsubscribes before it deletes the consumer,
 // and an instance may move the consumer to another subject in between.

@@ -10,9 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
-// A preset cannot share two kinds of Watermill's consumers: a pull consumer, and a push consumer without a deliver
-// group. If Subscribe failed for them, a rolling deployment would stall, or lose the position when the old version
-// stops. So the preset waits for its turn, and follows the consumer's position meanwhile:
+// There are two kinds of Watermill's consumers that a preset cannot read beside their present subscriber: a pull
+// consumer, and a push consumer without a deliver group. If Subscribe failed for them, a rolling deployment would
+// stall, or lose the position when the old version stops. So the preset waits for its turn, and follows the consumer's
+// position meanwhile:
 //
 //  1. subscribe calls awaitTurn, which sets consumer.awaitsTurn instead of subscribing.
 //  2. The watcher passes each new report to keepWaiting, which calls subscribe again.
@@ -26,14 +27,18 @@ const pullPatience = 15 * time.Second
 // awaitTurn marks the subscription as waiting if the preset cannot share the consumer, or takes the turn if the
 // consumer has become vacant.
 //
-// handled is false if the caller should subscribe as usual. That includes a push consumer that nobody else uses, and an
-// exclusive preset (see term.go) on any push consumer, because contend then does the waiting.
+// handled is false if the caller should subscribe as usual, which it does to a push consumer in these cases:
+//
+//   - The consumer has a deliver group, or no other instance wants it.
+//   - The preset is exclusive (see term.go), so contend does the waiting.
+//   - The consumer is vacant, but takeTurn may not move it.
 func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) {
 	waited := c.awaitsTurn
 	c.awaitsTurn = false
 
 	if isPush(info) {
-		// Other instances may want the consumer too. takeTurn leaves successorSuffix on the deliver subject.
+		// Other instances may want the consumer too if this instance has waited for it, if it has a subscriber, or if a
+		// preset has created or moved it. createSuccessor and takeTurn both end the subject with successorSuffix.
 		contested := waited || info.PushBound || strings.HasSuffix(info.Config.DeliverSubject, successorSuffix)
 
 		needsTurn := info.Config.DeliverGroup == "" && !c.isExclusive() && contested

@@ -19,8 +19,8 @@
 //
 //  1. It waits until the other dispatched messages of its key are acked or nacked, and it is the first of its key.
 //  2. It pauses for [Options].NackPause.
-//  3. It is dispatched again from memory (Kafka, and AMQP with an ordering key), or given back to the broker. In the
-//     second case, its key waits for the redelivery, for a limited time.
+//  3. It is dispatched again from memory (Kafka; with an ordering key, also AMQP and the NATS preset), or given back
+//     to the broker. In the second case, its key waits for the redelivery, for a limited time.
 //
 // # Goroutines and locks
 //

@@ -11,8 +11,8 @@ import (
 
 // A source ends in two stages. Once it has stopped, it accepts and dispatches no more messages, but the acks of running
 // handlers still reach the broker. Once it has ended, its entries have left the window, and acks do nothing. Stop and
-// Wait only stop a source; Drain and Drop also end it. Their argument why becomes the cause with which the contexts of
-// running handlers are cancelled.
+// Wait only stop a source; Drain and Drop also end it. The argument why of Wait, Drain and Drop becomes the cause with
+// which the contexts of running handlers are cancelled.
 
 // Drain ends the source, and returns how many messages still have a running handler.
 //

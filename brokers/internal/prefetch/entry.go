@@ -18,7 +18,8 @@ import (
 //	nacked and dispatched again   waiting, ready, running, waiting, pausing, ready, ...
 //	nacked and given back         waiting, ready, running, waiting, pausing, settling, finished
 //
-// The end of its source finishes an entry in any state.
+// An entry skips the pause, and is dispatched again, if the nack was not its own failure (see queueAgain). The end of
+// its source finishes an entry in any state.
 type Entry struct {
 	source   *Source
 	delivery Delivery
@@ -35,7 +36,7 @@ type Entry struct {
 	state       state
 	ticket      *ordering.Ticket // set when it is the entry's turn in its key; ordering.Unordered without a key
 	cancel      context.CancelCauseFunc
-	failed      bool // true from a nack or an unmarshaling error until the end of the pause
+	failed      bool // true from the message's own failure until the end of the pause
 	interrupted bool // the source has cancelled the message's context, so a nack says nothing about the message
 	cameBack    bool // it is the redelivery that its key was waiting for
 	pause       time.Duration

@@ -18,8 +18,8 @@ type keys map[string]*keyQueue
 //	the inbox has the last released entry   the next entry is released, and joins the line
 //	an entry is nacked                      nothing more is released until no entry is out
 //
-// For example, take the entries A, B and C. A is released, and B follows as soon as the inbox has A. If A now fails,
-// the inbox nacks B too, and nothing more is released. When both wait again, A begins a new line.
+// For example, take the entries A, B and C. A is released, B follows as soon as the inbox has A, and C as soon as the
+// inbox has B. If A now fails, the inbox nacks B and C too. When all three wait again, A begins a new line.
 type keyQueue struct {
 	entries  []*Entry         // in the order of arrival
 	released int              // how many entries, from the first, belong to the current line
