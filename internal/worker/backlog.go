@@ -11,6 +11,10 @@ import (
 )
 
 // backlog is what a subscription knows about the messages in the table of one shard.
+//
+// Whoever learns of a due message calls wakeUp or wakeIn. fetchAll then sets behind, and fetches until a fetch finds
+// fewer messages than it has asked for, which clears behind. While behind is set, a freed slot wakes fetchAll again
+// (see wakeBehind), and no new message is stored already leased, because it would overtake the due messages.
 type backlog struct {
 	shard  *store.DB
 	behind atomic.Bool   // the table may have due messages

@@ -20,17 +20,18 @@ import (
 //
 //  1. complete runs on the goroutine that has learned the outcome. It fills in the completion, and queues it.
 //  2. completeAll, the subscription's goroutine for this, collects the queued completions into batches.
-//  3. completeBatch writes a batch in one transaction, and then frees the slots of its messages.
+//  3. completeBatch writes a batch in one transaction.
 //  4. followUp reports each written completion, and schedules the next fetch.
+//  5. freeSlots releases the slots of the batch's messages.
 
 // completion is the outcome of an attempt, on its way to the database or to the broker.
 type completion struct {
 	queue.Completion
 
 	delivery *delivery
-	action   action
-	stage    attempt.Stage
-	err      error
+	action   action        // the next step, as decide has chosen it
+	stage    attempt.Stage // how far the attempt has got
+	err      error         // why the attempt has failed; Completion.Err is the text that the table gets
 	took     time.Duration // from dispatch to ack or nack; 0 if no handler got the message
 	reported bool          // the Failed hook has already been called
 }

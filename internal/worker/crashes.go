@@ -16,8 +16,8 @@ import (
 // expired while it ran alone becomes a dead letter for that.
 //
 // All processes read this state from the message's last error. A fetch that takes over an expired lease puts
-// queue.LeaseExpired before that text. To "mark" a suspect is to write errSuspect as its last error, which happens
-// before the suspect runs alone. For a message that crashes each process:
+// queue.LeaseExpired before that text, unless the lease expired during an outage. To "mark" a suspect is to write
+// errSuspect as its last error, which happens before the suspect runs alone. For a message that crashes each process:
 //
 //	after            the last error is                 so the message
 //	one crash        "lease expired; "                 runs beside others again, unless that is its last attempt

@@ -7,7 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// cursor decides where a fetch of due messages starts. A position is a due time in the queue's index.
+// cursor decides where a fetch of due messages starts. The queue's index is sorted by due time, so a position is mainly
+// a point in time.
 //
 // PostgreSQL keeps the index entries of leased and completed messages until they are vacuumed, which has to wait for
 // all transactions that might still see them. A fetch from the beginning of a queue reads them all. So most fetches
@@ -18,8 +19,8 @@ import (
 //   - "back" is at least lateCommit before the last fetch that started at back or at the beginning. One fetch per
 //     soonCommit starts there. It finds messages that became due in a transaction slower than soonCommit.
 //   - The beginning ("whole") is used by one fetch per poll interval. That fetch finds messages that were returned,
-//     that another process was about to lease, or that became due in a transaction slower than lateCommit. If it is
-//     slow, the next such fetch waits for restAfterFetch times its duration, up to longestRest.
+//     that another process was about to lease, or that became due in a transaction slower than lateCommit. Such
+//     fetches become rarer if they are slow, see restAfterFetch.
 //
 // For example, a fetch from the beginning finds nothing at 10.0 s. Until 10.1 s, fetches start at near, the first of
 // them at 9.9 s. The first fetch after 10.1 s starts at back, which is 9.0 s.
@@ -40,6 +41,8 @@ const (
 	soonCommit = 100 * time.Millisecond
 )
 
+// After a slow fetch from the beginning, the next such fetch waits for restAfterFetch times its duration, but no longer
+// than longestRest.
 const (
 	restAfterFetch = 20
 	longestRest    = 30 * time.Second

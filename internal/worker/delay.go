@@ -36,7 +36,8 @@ func delayOf(msg *message.Message) (time.Duration, error) {
 	return max(0, d), nil
 }
 
-// delayEndOf returns when the delay of a message ends, or the zero time.
+// delayEndOf returns when the delay of a message ends, or the zero time. A delay that is given only as a duration
+// counts from created, the event's time.
 func delayEndOf(msg *message.Message, created time.Time) time.Time {
 	if until := msg.Metadata[delay.DelayedUntilKey]; until != "" {
 		end, _ := time.Parse(time.RFC3339, until) // an invalid value has made the message a dead letter

@@ -19,11 +19,11 @@ func (c completion) historyWrite() queue.HistoryWrite {
 	var records []wire.Record
 
 	// Expired leases are counted only in the message's last error (see crashRecord). If this completion replaces that
-	// error, add the expired leases to the history.
+	// error with c.Err, add the expired leases to the history.
 	if n := row.crashes.expiries; n > 0 && c.Err != "" {
 		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
 		r := queue.FailureRecord(wire.LeaseExpired, cause)
-		r.At = r.At.Add(-c.took)
+		r.At = r.At.Add(-c.took) // the leases expired before this attempt began
 		r.Attempt = number - 1
 		records = append(records, r)
 	}

@@ -23,8 +23,9 @@ import (
 //     table (see [store.HeldKeys]). The queue then keeps its order. Otherwise the message is handled.
 //
 // takeInTurn gets each arriving message. It dispatches the message at once if it can. Otherwise takeAfter waits for the
-// message's turn on another goroutine. A held key is noticed in one of two places: by the event's claim, after which
-// storeHeld stores the message, or by a query before the dispatch (see needsLookup).
+// message's turn on another goroutine. Normally the event's claim notices a held key, and storeHeld then stores the
+// message. If the claim would come too late, a query tests the key before the dispatch. A redelivered message is stored
+// before its attempt, which also tests the key. See needsLookup.
 //
 // For example, A and B have the same key. A is dispatched, and B waits. A fails, and is stored and acked. Now B has its
 // turn, but A holds the key, so B is stored behind A.
@@ -57,7 +58,8 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	case hasTurn && !s.mayDispatchUnstored(a): // the message has to go through the table, and need not wait
 		return false
 	case (hasTurn || previous.precedes(ticket)) && !s.needsLookup(a):
-		// Nothing has to be awaited here: the message has its turn, or its ticket makes it wait inside the inbox.
+		// The message needs no query, and need not wait here: either it has its turn, or its ticket makes it wait
+		// inside the inbox.
 		dispatched := s.dispatchUnstored(a)
 		if dispatched {
 			return true

@@ -16,9 +16,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// With WithPoisonQueue, a copy of each dead letter is published to a poison topic. newPoisonCopy builds the copy, and
-// the transaction that makes the dead letter saves it. After the commit, queuePoisonCopy passes the copy to the
-// goroutine of sendPoisonCopies. That is only the quick way: Inbox.Run publishes every saved copy that remains.
+// With WithPoisonQueue, copies of dead letters are published to a poison topic. newPoisonCopy builds the copy, and the
+// transaction that makes the dead letter saves it. After the commit, queuePoisonCopy passes the copy to the goroutine
+// of sendPoisonCopies. If that goroutine does not publish a saved copy, Inbox.Run does so later.
 
 // newPoisonCopy returns the copy of a dead letter for the poison topic, or nil if there is none to save.
 func (s *subscription) newPoisonCopy(dead store.Event, msg *message.Message, cause error) *queue.PoisonCopy {

@@ -34,7 +34,9 @@ func (s *slots) take(n int) int {
 		n = 1
 	}
 
-	n = max(0, min(n, s.free)) // free can be negative after a repeated store has leased extra messages
+	// free can be negative: a repeated store also finds the messages that its first try has leased, which may be more
+	// than it has reserved slots for.
+	n = max(0, min(n, s.free))
 	s.free -= n
 
 	return n

@@ -12,13 +12,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// A direct message has come from the broker to the handler without passing through the table. It is stored on two
-// occasions: by storeOnFailure after its attempt has failed, and by Reserve before its attempt has ended. Both call
-// storeLeased, which stores the message as if it had been fetched for this attempt. The outcome is then written like
-// that of any leased message.
+// A direct message has come from the broker to the handler without passing through the table. storeOnFailure stores it
+// after its attempt has failed. Reserve stores it before its attempt has ended: for a redelivery, and for inbox.Once
+// without a transaction. Both call storeLeased, which stores the message as if it had been fetched for this attempt.
+// The outcome is then written like that of any leased message.
 
 // storeOnFailure stores a message whose first attempt has failed, records the outcome of that attempt, and answers the
-// broker.
+// broker. It does not wait for the database any longer than until.
 func (s *subscription) storeOnFailure(c completion, until time.Time) {
 	d := c.delivery
 
@@ -40,6 +40,7 @@ func (s *subscription) storeOnFailure(c completion, until time.Time) {
 		s.host.Hooks.Duplicate(d.ctx, d.Event.Event)
 	}
 
+	// Only a leased message needs a completion. After any other result, a fetch finds whatever remains to be done.
 	s.ackUnstored(d)
 }
 

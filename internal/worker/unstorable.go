@@ -11,6 +11,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// A message cannot be stored if it is too large, which sizeLimit.check finds out beforehand, or if the database refuses
+// it. The message is then nacked, and the broker delivers it again. noteUnstorable chooses the pause before the nack,
+// which grows with each delivery, and tells the consumer's heartbeat that the message is stuck.
+
 // MaxStoredBytes is the largest size of a message's payload and metadata together. PostgreSQL limits a value to 1 GiB,
 // and needs twice the size of a message to read it.
 const MaxStoredBytes = 256 << 20

@@ -9,7 +9,7 @@ import (
 var running registry
 
 // registry numbers handlers without a lock. Each handler gets the lowest free number, because a larger number costs
-// more stack frames. The slots are a list of blocks that only grows, so a slot never moves.
+// more stack frames (see mark.go). The slots are a list of blocks that only grows, so a slot never moves.
 type registry struct {
 	count atomic.Int64
 	first block

@@ -12,8 +12,9 @@ import (
 
 // A handler's statement on the pool may wait for a lock of the handler's own transaction. The handler in turn waits for
 // the statement, which the server cannot know, so neither would ever go on. While the statement runs, a lockWatch
-// periodically asks the server, on another connection, who blocks the statement. If the handler does, or seems to, the
-// lockWatch cancels the statement, and Watch returns an error that explains the mistake.
+// periodically asks the server who blocks the statement, usually over the idle connection of the handler's transaction.
+// It cancels the statement if the handler blocks it or seems to, or if another transaction has blocked it for
+// Timing.Idle. Watch then returns an error that explains the mistake.
 
 // lockAdvice is the fix for a statement that waits for its handler's locks.
 const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"

@@ -54,13 +54,14 @@ func (c *conn) Ping(ctx context.Context) error {
 	}
 }
 
+// route returns the destination of the connection's next statement.
 func (c *conn) route(ctx context.Context) (Route, error) {
 	if c.tx != nil {
 		return c.driver.Route(ctx, &c.tx.route)
 	}
 
 	route, err := c.driver.Route(ctx, nil)
-	c.session.noteResult(err)
+	c.session.noteResult(err) // a statement without a destination has failed too
 	if err != nil {
 		return route, err
 	}

@@ -9,9 +9,13 @@ import (
 // virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
 // and may change that session and change it back.
 //
-// connSession has two jobs. steer keeps the later statements on the handler's connection, even if they lack the
-// handler's context. And a change must not reach the pool's next user: beforeJoined counts it as a leftover of the
-// transaction, and end takes that back unless a later statement, which may have been meant to undo it, has failed.
+// connSession has two jobs:
+//
+//   - steer keeps the later statements on the handler's connection, even if they lack the handler's context.
+//   - It keeps a change from reaching the pool's next user. For example, the user sends SET foreign_key_checks = 0, an
+//     INSERT, and SET foreign_key_checks = 1. beforeJoined counts the first statement as a leftover of the transaction.
+//     If the others succeed, end removes that leftover. If one of them fails, the leftover stays, and the real
+//     connection is closed after the transaction.
 type connSession struct {
 	scope   *session.Scope // nil before the first statement that joins a handler
 	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers

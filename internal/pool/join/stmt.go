@@ -113,8 +113,9 @@ func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) er
 		}
 	}
 
-	// A statement of a sql.Conn must stay on its real connection. For any other statement, the virtual connection has
-	// returned to the virtual pool since the statement was prepared, which has raised c.uses.
+	// A statement of a sql.Conn must stay on its real connection, and any other statement may run on any connection.
+	// c.uses tells them apart: a sql.Conn keeps its virtual connection, whereas sql.DB returns the connection to the
+	// virtual pool after preparing a statement, which raises c.uses.
 	anyConn := s.preparedIn != c.uses
 
 	switch {

@@ -3,8 +3,10 @@ package session
 import "strconv"
 
 // Checkpoint sets a savepoint and returns a function that undoes all work since, on any goroutine. Unlike a nested
-// transaction, a checkpoint needs no end: it lasts until the transaction ends or another checkpoint has the same level,
-// which is a part of the savepoint's name.
+// transaction, a checkpoint needs no end: it lasts until the transaction ends or another checkpoint has the same level.
+//
+// Checkpoints undo the failed attempts of a Retry middleware that runs inside the transaction. level is the nesting
+// depth of that Retry, and is a part of the savepoint's name.
 func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 	name := "inbox_checkpoint_" + strconv.Itoa(level)
 
@@ -27,7 +29,7 @@ func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 			return err
 		}
 
-		s.abortedBy = nil
+		s.abortedBy = nil // the server accepts statements again after a rollback to the checkpoint
 
 		return nil
 	}

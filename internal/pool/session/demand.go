@@ -23,7 +23,8 @@ const (
 	ConnectionDemand
 )
 
-// If the server does not show lock waits, a statement counts as waiting after timeout/waitsPerTimeout.
+// If the server does not show lock waits, FindDemand counts a statement as waiting once it has run for
+// timeout/waitsPerTimeout.
 const waitsPerTimeout = 8
 
 // FindDemand returns the resource that others are waiting for while the handler does not use the transaction. connWait

@@ -12,7 +12,8 @@ import (
 //
 //   - On a server that would then commit each later statement by itself, it engages the transaction's [store.Guard].
 //   - In a batch, which other events share, it refuses a statement that may commit (checkCommit).
-//   - Otherwise it remembers such a statement, so that the inbox can find out later whether work was committed.
+//   - If it admits a statement that may commit, it remembers that (noteMayCommit), so that the inbox can find out
+//     later whether work was committed.
 
 // admitByGuard shows the next statement to the transaction's [store.Guard], if the engine has set any.
 func (s *Session) admitByGuard(command sqltext.Command) error {

@@ -8,8 +8,8 @@ import (
 )
 
 // The inbox's background work uses the transaction's connection while the handler does not: KeepAlive pings the server,
-// and InspectLocks looks for lock waits. Neither waits for a statement of the handler. An open result occupies the
-// connection too, so they first try to read its rows into memory.
+// and InspectLocks looks for lock waits. Neither waits for Session.mu, which a running statement holds. An open result
+// occupies the connection too, so they first try to read its rows into memory.
 
 // readAheadRows is how many rows of an open result are buffered to free the connection. A longer result needs no ping,
 // because the server is not idle while it sends the rest.

@@ -10,10 +10,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A transaction has one isolation level, which cannot change once it has begun. checkIsolation refuses a BeginTx of the
-// handler that asks for a stricter level. requireIsolation has the inbox repeat the handler at another level; its main
-// caller is checkSnapshot. A session is "adapted" if the inbox, and not the user or the server, has chosen its level.
+// A transaction has one isolation level, which cannot change once it has begun. So requireIsolation has the inbox
+// repeat the handler at another level; its main caller is checkSnapshot. A session is "adapted" if the inbox, and not
+// the user or the server, has chosen its level.
 
+// checkIsolation returns an error if a BeginTx of the handler asks for a stricter level than the transaction has. If
+// the inbox itself has lowered the level to READ COMMITTED, the handler is repeated at SERIALIZABLE instead.
 func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 	if dialect, ok := s.dialect.(isolationReader); !ok || wanted <= dialect.WeakestIsolation() {
 		return nil

@@ -1,5 +1,9 @@
 package session
 
+// Session locks and settings belong to the connection, and can outlast the transaction. The pool's next user must not
+// inherit them. So the session counts them in store.Tx.Leftovers, and a connection that still has leftovers at the end
+// of the transaction is closed.
+
 // sessionLocks tracks locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are
 // committed before the lock is released. In a handler they are committed later, so the lock's next holder can miss
 // them.

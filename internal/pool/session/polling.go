@@ -7,9 +7,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// A handler counts as waiting for another commit if it repeats a read this often and this long. A loop that also writes
-// is more likely to be making progress, so it gets more time, but less than the 50 s for which InnoDB lets the other
-// transaction wait.
+// A handler may repeat a read until another transaction has committed a change. On a pool, that loop ends. At
+// SERIALIZABLE it never does, because the first read has locked the rows that the other transaction wants to change.
+// checkSnapshot shows each statement to pollDetector.note. If the handler seems to wait, the inbox repeats it at READ
+// COMMITTED.
+
+// A handler counts as waiting for another commit if it repeats a read at least pollingReads times, for at least
+// pollingTime. A loop that also writes is more likely to be making progress, so it gets writingPollingTime. That is
+// less than the 50 s for which InnoDB lets the other transaction wait.
 const (
 	pollingReads       = 5
 	pollingTime        = time.Second

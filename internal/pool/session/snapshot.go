@@ -107,8 +107,9 @@ type snapshot struct {
 	taken    bool // a statement may have taken the snapshot
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 
-	// These fields are tracked at every isolation level. needsGapLocks says that READ COMMITTED could have changed the
-	// result of a statement. See [Session.LocksAndReads].
+	// Unlike the fields above, these fields are also tracked at a level that the inbox has chosen. hasRead says that a
+	// handler has sent a query without locks. needsGapLocks says that READ COMMITTED could have changed the result of a
+	// statement. See [Session.LocksAndReads].
 	hasRead, needsGapLocks bool
 }
 

@@ -6,6 +6,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
+// On PostgreSQL, a temporary table can be declared to be emptied or dropped at each commit. A handler's transactions
+// are only savepoints, whose release does neither, so the next transaction would find the rows of the previous
+// transaction. noteStaging therefore remembers such tables, and clearStaging does what the commit would have done.
+
 // stager is a dialect with temporary tables that a commit empties or drops.
 type stager interface {
 	// ClearStaging returns a statement that does to a table what a commit would do. The table need not exist.

@@ -22,8 +22,8 @@ type Statement struct {
 	Effects
 }
 
-// Parse classifies a text in one pass over its tokens. Each conclusion has a check in a file of its own, whose method
-// add gets the tokens one at a time.
+// Parse classifies a text. Four checks share one pass over its tokens: each has a file of its own, and a method add
+// that gets the tokens one at a time. Only commandOf reads the text itself.
 func Parse(text string) Statement {
 	var (
 		read    readCheck
