@@ -30,14 +30,30 @@
 // A second, smaller model (direct.go) has messages that are handled without being stored, by two processes and across rebalances.
 // Their effects must be committed once and in the broker's order, whichever of them fail or are stored during a pause.
 //
-// This is where the rules are in the code, below internal. Their statements are in engines/<engine>/messages.go and ledger.go.
+// This is where the rules are in the code, below internal. The files of the statements are in engines/<engine>.
 //
-//	store.go     storing, and the ack afterwards           worker/store.go; store/queue/store.go
-//	dispatch.go  fetching, returning, renewing             worker/fetch.go, dispatch.go, lease.go
-//	finish.go    ack, nack, dead letters, InTx, middleware worker/delivery.go, complete.go; store/queue/complete.go
-//	order.go     ordering keys, operators' actions         store/queue/order.go, change.go
-//	sametx.go    taking over in same-transaction mode      process/claim.go
-//	direct.go    a stored message holds its key            worker/order.go; process/held.go; store/ordering.go
+//	store.go     storing, and the ack afterwards
+//	             code: worker/store.go, storeleased.go, ack.go; store/queue/store.go
+//	             statements: messages.go
+//	dispatch.go  fetching, returning, renewing
+//	             code: worker/fetch.go, dispatch.go, lease.go
+//	             statements: messages.go
+//	finish.go    ack, nack, dead letters, InTx, middleware
+//	             code: worker/await.go, delivery.go, decide.go, crashes.go, complete.go; store/queue/complete.go;
+//	             core/claims/leased.go
+//	             statements: messages.go, ledger.go
+//	order.go     ordering keys, operators' actions
+//	             code: store/queue/order.go, bounds.go, change.go; ops/operator/resolve.go
+//	             statements: order.go, resolve.go
+//	sametx.go    same-transaction mode meets a stored event
+//	             code: core/process/process.go (Insert), claim.go
+//	             statements: ledger.go
+//	direct.go    a stored message holds its key
+//	             code: worker/order.go, storeleased.go; core/claims/held.go; store/ordering.go
+//	             statements: held.go
+//
+// In sametx.go, the model differs from the code: the model takes over a stored message that is due. The code leaves
+// every stored message to the workers, and takes over only an event whose stored message is gone.
 //
 // If you change a rule there, change it here first.
 package leasemodel
