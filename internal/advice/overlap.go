@@ -29,7 +29,9 @@ func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
 
 	if direct {
 		o.delivered.Add(1)
-		if o.direct.Add(1) > 1 {
+
+		directCalls := o.direct.Add(1)
+		if directCalls > 1 { // the broker itself delivers concurrently
 			o.off.Store(true)
 		}
 	}

@@ -106,8 +106,12 @@ var errProbed = errors.New("the probe has succeeded")
 
 // probeLease takes a lease that nobody else uses, and rolls back.
 func (d Doctor) probeLease(ctx context.Context) error {
+	const endsAtOnce = 0 // the length of the lease
+
+	var anyOwner identity.Key
+
 	return d.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) error {
-		if _, err := d.DB.Upkeep.Lead(ctx, tx, "probe", identity.Key{}, 0); err != nil {
+		if _, err := d.DB.Upkeep.Lead(ctx, tx, "probe", anyOwner, endsAtOnce); err != nil {
 			return err
 		}
 

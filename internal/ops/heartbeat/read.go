@@ -97,13 +97,7 @@ func (s Snapshot) Processes() []Process {
 		ended[i].Replaced = p.isReplacedBy(alive)
 	}
 
-	ended = slices.DeleteFunc(ended, func(p Process) bool {
-		if p.Silence > keepUnreplaced {
-			return true
-		}
-
-		return p.Replaced && (p.Stopped || p.Silence > keepReplaced)
-	})
+	ended = slices.DeleteFunc(ended, Process.hasExpired)
 
 	latestFirst := func(a, b Process) int { return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID)) }
 	slices.SortFunc(alive, latestFirst)
@@ -112,17 +106,27 @@ func (s Snapshot) Processes() []Process {
 	return append(alive, ended[:min(len(ended), maxEnded)]...)
 }
 
+// hasExpired reports whether an ended process is no longer listed. A process that has stopped in an orderly way expires
+// as soon as it is replaced.
+func (p Process) hasExpired() bool {
+	if p.Silence > keepUnreplaced {
+		return true
+	}
+
+	return p.Replaced && (p.Stopped || p.Silence > keepReplaced)
+}
+
 // isReplacedBy reports whether some process is alive, and the live processes run all consumers that p had not
 // unsubscribed.
 func (p Process) isReplacedBy(alive []Process) bool {
 	for name, c := range p.Consumers {
-		runs := func(other Process) bool {
+		runsConsumer := func(other Process) bool {
 			r, runs := other.runOf(p.entryOf(name), []Process{p})
 
 			return runs && !r.State.Unsubscribed
 		}
 
-		if !c.Unsubscribed && !slices.ContainsFunc(alive, runs) {
+		if !c.Unsubscribed && !slices.ContainsFunc(alive, runsConsumer) {
 			return false
 		}
 	}

@@ -58,10 +58,8 @@ func preferExactID(entries []Entry, id string) []Entry {
 
 // Details returns the encoded outputs of an event, and the results of its steps.
 func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []store.Step, err error) {
-	const withOutputs = true
-
 	steps, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]store.Step, error) {
-		r, err := o.db.Ledger.Record(ctx, tx, key, withOutputs)
+		r, err := o.db.Ledger.Record(ctx, tx, key, store.WithOutputs)
 		if err != nil {
 			return nil, err
 		}

@@ -42,12 +42,12 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 
 			// Check that the record is still this event's placeholder. The placeholder may have been deleted, and an
 			// old process may have recorded the event under the same key since.
-			writer, _, err := tx.PlaceholderOf(ctx, l.To)
+			current, _, err := tx.PlaceholderOf(ctx, l.To)
 			if err != nil {
 				return nil, err
 			}
 
-			if writer == key {
+			if current == key {
 				found = append(found, l.To)
 			}
 		}

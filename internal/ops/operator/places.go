@@ -146,9 +146,7 @@ const (
 func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e Entry, text []byte) (string, error) {
 	switch place {
 	case InOutputs:
-		const withOutputs = true
-
-		record, err := o.db.Ledger.Record(ctx, tx, e.Key, withOutputs)
+		record, err := o.db.Ledger.Record(ctx, tx, e.Key, store.WithOutputs)
 		if err == nil && outputsContain(record.Outputs, text) {
 			return PartOutput, nil
 		}

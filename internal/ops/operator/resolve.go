@@ -45,14 +45,14 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 // of events.
 func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
-		handled, err := o.discardUnpublished(ctx, c, keys, d)
+		withOutputs, err := o.discardUnpublished(ctx, c, keys, d)
 		if err != nil {
 			return 0, err
 		}
 
 		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
 
-		return dead + handled, err
+		return dead + withOutputs, err
 	})
 }
 
