@@ -36,7 +36,7 @@ func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
 		return
 	}
 
-	series := make(map[[2]string]bool) // consumers may share a label
+	series := make(map[[2]string]bool) // pairs of a label and a state; a set, because consumers may share a label
 	own := ownConsumers(h)
 	allMarked := true // Inbox.MarkConsumer has marked all of this process's consumers as scaling to zero or as retired
 

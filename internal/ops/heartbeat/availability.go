@@ -104,6 +104,7 @@ func addUnnamed(consumers map[string]entry, processes []Process) {
 			unnamed:    true,
 		}
 
+		// No process has been steady yet, so restarts are counted from the start of the program's earliest process.
 		for _, earlier := range processes {
 			if earlier.Program == p.Program {
 				e.Steady = min(e.Steady, earlier.Started)
@@ -115,6 +116,8 @@ func addUnnamed(consumers map[string]entry, processes []Process) {
 	}
 }
 
+// availabilityOf collects the evidence about the consumer of a roster entry. If the consumer is marked as retired, it
+// ignores the processes that are only assumed to run the consumer.
 func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 	a := Availability{Mark: mark, Unnamed: e.unnamed, Middleware: e.Middleware, Since: e.Steady}
 
@@ -148,8 +151,8 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 //
 // A loop consists of at least minRestarts processes that have fallen silent since any process was last steady. It is
 // over when a live process is steady, or has lived more than twice as long as each of them. For example, after three
-// processes that each died within 20 seconds, the fourth counts as ready after its first success, or after about 40
-// seconds.
+// processes that each died after 20 seconds, the fourth counts as ready after its first success, or after a little more
+// than 40 seconds.
 func (a *Availability) noteRestartLoop(since store.Time) {
 	live := slices.Concat(a.Ready, a.Unready)
 	for _, r := range slices.Concat(live, a.Ended) {

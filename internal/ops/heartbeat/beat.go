@@ -174,7 +174,7 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	return added
 }
 
-// FailingFor returns for how long all attempts have failed.
+// FailingFor returns for how long all attempts have failed, or 0 if FailingSince is not set.
 func (s ConsumerState) FailingFor() time.Duration {
 	return between(cmp.Or(s.FailingSince, s.LastFailure), s.LastFailure)
 }

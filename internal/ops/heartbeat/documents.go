@@ -17,7 +17,8 @@ import (
 // limited, so a document is split into numbered rows, such as "heartbeat of process abc #0000" and "… #0001".
 //
 // Each process has a Beat, which only that process writes. The other three types are the consumers' documents, which
-// all processes share, and change only after lockDocuments.
+// all processes share, and change only after lockDocuments. Other versions of the library read all four types, so
+// fields may only be added.
 type document interface {
 	Beat | history | entry | Mark
 }

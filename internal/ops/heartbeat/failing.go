@@ -64,7 +64,8 @@ func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 		f.events[key] = e
 	}
 
-	wait := min(max(3*now.Sub(e.last), maxRepeatPause), maxRedeliveryWait) // allows for a backoff that grows
+	// Expect the next failure within three times the last pause, which allows for a backoff that grows.
+	wait := min(max(3*now.Sub(e.last), maxRepeatPause), maxRedeliveryWait)
 	e.count++
 	e.cause = text
 	e.last = now

@@ -12,8 +12,11 @@ import (
 // handlers that the middleware wraps, and the handlers' names, which inbox.Plugin gets from the routers.
 
 // AddHandler counts a handler that the middleware wraps. The middleware calls noteMessage before each message, and
-// noteReturn after it. Only the first call of each function has an effect: it ends the handler's time in t.Unnamed and
-// in t.arriving, respectively.
+// noteReturn after it. Only the first call of each function has an effect, so a handler goes through three phases:
+//
+//  1. It is quiet, and t.Unnamed counts it.
+//  2. From the first noteMessage on, it is busy with its first message, and t.arriving counts it instead.
+//  3. From the first noteReturn on, neither counter includes it.
 func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
 	t.Unnamed.Add(1)
 
@@ -67,6 +70,7 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 		}
 	}
 
+	// If no consumer can be added, the list is complete only if the middleware wraps no quiet handler.
 	quietWithMiddleware := int(t.Unnamed.Load())
 	if len(quiet) == 0 || quietWithMiddleware < len(quiet) {
 		return quietWithMiddleware == 0
@@ -84,6 +88,7 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 		}
 	}
 
+	// If the middleware wraps more quiet handlers than the routers have listed, some names are still unknown.
 	return quietWithMiddleware == len(quiet)
 }
 

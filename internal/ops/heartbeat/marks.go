@@ -17,7 +17,8 @@ type Mark struct {
 	Reason   string     `json:"reason,omitempty"`
 }
 
-// Retired is the kind of mark that ends when a process that started later runs the consumer.
+// Retired is the kind of mark for a consumer that was removed or renamed. The mark ends if a process that has started
+// after the mark was set runs the consumer.
 const Retired = "retired"
 
 // keepRetired is how long a retired consumer stays on the roster after its last process.

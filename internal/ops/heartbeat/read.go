@@ -116,8 +116,8 @@ func (p Process) hasExpired() bool {
 	return p.Replaced && (p.Stopped || p.Silence > keepReplaced)
 }
 
-// isReplacedBy reports whether some process is alive, and the live processes run all consumers that p had not
-// unsubscribed.
+// isReplacedBy reports whether the live processes have taken over all of p's consumers. A consumer whose subscriptions
+// had already ended in p needs no replacement. Without any live process, p is not replaced.
 func (p Process) isReplacedBy(alive []Process) bool {
 	for name, c := range p.Consumers {
 		runsConsumer := func(other Process) bool {

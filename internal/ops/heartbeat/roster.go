@@ -46,7 +46,8 @@ func (b Beat) entryOf(consumer string) entry {
 const rosterInterval = time.Minute
 
 // dueForRoster returns the consumers whose entries this process has not written yet, whose topics have changed, or
-// whose entries it should renew.
+// whose entries it should renew. A renewal advances the entry's Steady, so it is due only if this process is steady and
+// has been ready for the consumer since it last wrote the entry.
 func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	for name, c := range b.Consumers {
 		written, hasEntry := w.rostered[name]

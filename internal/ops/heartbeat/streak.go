@@ -6,9 +6,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// streak is a consumer's series of failures without a success. It distinguishes the retries of one event from the
-// failures of the whole consumer: if five attempts have failed, and five attempts were at the event that began the
-// streak, then that event alone is to blame.
+// Inbox.Health reports a consumer whose attempts keep failing. It must not report a consumer that only retries one
+// stored event, nor count failures that a success in another process has interrupted. That takes three steps:
+//
+//  1. In memory, a streak tells whether one event accounts for all failures. If that event is a stored event, the
+//     heartbeat gets the same time as its FirstFailure and its LastFailure.
+//  2. The [Writer] calls endInterruptedStreaks, which moves FirstFailure forward after a success in another process.
+//  3. Readers ask IsRetryingOneEvent about one process, and RetriesSeveralEvents about all processes.
+
+// streak is a consumer's series of failures without a success. If five attempts have failed, and five attempts were at
+// the event that began the streak, then that event alone is to blame.
 type streak struct {
 	eventID  string // the event of the last attempt that began before the first failure
 	attempts int64  // the number of attempts at that event

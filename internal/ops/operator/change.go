@@ -9,9 +9,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// changeMessages is the frame of every action that changes stored messages. On each shard, it calls change in a
-// transaction that holds the locks of the messages' ordering keys (see [queue.ChangeMessages]), and it returns the sum
-// of the results. It fails before the change if row-level security denies the needed access.
+// changeMessages runs an action that requeues, edits, cancels, discards or erases the events with the given keys. On
+// each shard, it calls change in a transaction that holds the locks of their messages' ordering keys (see
+// [queue.ChangeMessages]). change returns the number of changed events, and changeMessages returns the sum. It fails
+// before the change if row-level security denies the needed access.
 func (o *Operator) changeMessages(
 	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
 ) (int64, error) {
@@ -46,8 +47,8 @@ var (
 	droppingOutputs = schema.Needs{"outputs": schema.Remove}
 )
 
-// lockEntries locks the messages that no worker has leased. It returns the entries of all keys, whether locked or not,
-// and the keys that it has locked.
+// lockEntries locks the messages that no worker has leased. It returns the entries of all keys that are on record,
+// whether locked or not, and the keys that it has locked. If messages is set, the entries include their messages.
 func (o *Operator) lockEntries(
 	ctx context.Context, c *queue.Change, keys []identity.Key, messages bool,
 ) ([]Entry, store.Keys, error) {

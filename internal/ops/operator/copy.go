@@ -13,8 +13,8 @@ import (
 )
 
 // An inbox is copied to another database, perhaps of another engine, in two steps. CopyProcessed copies the processed
-// events in many transactions, and can be repeated. CopyUnfinished then copies the rest in one transaction, while no
-// worker runs. copyrows.go reads and writes the rows.
+// events in many transactions, and can be repeated while the services run. Once they have stopped, CopyProcessed must
+// run once more, and CopyUnfinished then copies the rest in one transaction. copyrows.go reads and writes the rows.
 
 // CopyProcessed copies processed events to another database, with all outputs and results of steps, and skips rows that
 // already exist there. It calls progress with the number of events copied so far. The outputs are read after the

@@ -124,7 +124,8 @@ func (c *chunk) add(found *sql.Rows, kinds string) error {
 	return nil
 }
 
-// insert inserts the rows that do not exist yet, and returns their number.
+// insert inserts the rows that do not exist yet, and returns their number. If the engine spreads a part over several
+// tables, insert runs one statement for each table, and returns the count of the last statement.
 func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, c *chunk) (n int64, err error) {
 	statements := o.CopyStatements(part)
 

@@ -11,6 +11,8 @@ import (
 // Bookmark is where a search continues. Users get it as a cursor, which is a text in one of two formats:
 //   - "place.time.seq.key" comes from [Bookmark.Format], for a search of all places;
 //   - "time.seq" comes from [FormatCursor], for the deprecated search of dead letters.
+//
+// time, seq and key are the fields of the [store.Position] that the search has reached.
 type Bookmark struct {
 	Place Place
 	store.Position

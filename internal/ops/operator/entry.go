@@ -28,8 +28,9 @@ type Entry struct {
 	Blocking    bool // a dead letter that blocks its ordering key
 	IsStored    bool // the database has its message, even if the entry lacks it
 
-	Resolution, Erasure *wire.Resolution
+	Resolution, Erasure *wire.Resolution // the actions that have given up and erased the event, or nil
 
+	// These two fields are set only for a blocking dead letter, by addBlockages.
 	OrderingKey string
 	Behind      int64
 

@@ -17,13 +17,15 @@ import (
 // events as processed. It returns how many of the given keys were on record.
 //
 // An event can have data under further keys, such as its former identity, to which its own key has links (see
-// [store.Link]). EraseAll works in rounds, each of which does the following:
+// [store.Link]). EraseAll works in rounds. Each round is a call of eraseWithLinks, which has two steps:
 //
-//  1. eraseOnShard erases the keys that have no links left to follow, and postpones the others.
-//  2. eraseWithLinks erases the linked keys of each postponed key, and then the postponed key itself.
-//  3. A key is busy if a worker has leased its message, or that of a linked key. The next round tries it again.
+//  1. It calls eraseOnShard, which erases the keys that have no links left to follow, and postpones the others.
+//  2. For each postponed key, it calls itself twice: for the linked keys, and then for the postponed key.
 //
-// If keys stay busy for too long, the error is [store.ErrInFlight].
+// For example, if A links to B, step 1 postpones A, and step 2 erases B and then A.
+//
+// A key is busy if a worker has leased its message, or that of a linked key. A round leaves busy keys to the next
+// round. If keys stay busy for too long, the error is [store.ErrInFlight].
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 

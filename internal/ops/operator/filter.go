@@ -39,7 +39,7 @@ func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) e
 		entries, err = o.Find(ctx, f.Keys, f.Brief)
 	case f.EventID != "":
 		entries, err = o.FindID(ctx, f.EventID, f.Brief)
-	case f.Unpublished:
+	case f.Unpublished: // the listing Unpublished would not do, because it has only the events with a stored message
 		return o.Each(ctx, WaitingOutputs, store.Position{}, f.Brief, each)
 	case f.Blocking:
 		return o.Each(ctx, BlockingDeadLetters, store.Position{}, f.Brief, each)

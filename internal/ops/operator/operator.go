@@ -26,7 +26,7 @@ func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(State
 // such as a resolution (see resolution.go). A note is a named text in the upkeep table. A seq numbers the stored
 // messages in the order of storing.
 type Statements interface {
-	// Discard deletes the messages of dead letters that were given up before a time, and records their events as
+	// Discard deletes the messages of dead letters that became dead before a time, and records their events as
 	// processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
 	// KeepSteps stores steps for events that are on record, and skips the steps that already exist.

@@ -189,6 +189,8 @@ func outputsContain(encoded, text []byte) bool {
 	return slices.ContainsFunc(messages, func(msg *message.Message) bool { return bytes.Contains(msg.Payload, text) })
 }
 
+// findInStep returns the part that a step holds if the step contains the text, and otherwise "". Of an original message
+// only the payload counts, and of a resolution only the last error.
 func findInStep(s store.Step, text []byte) (part string) {
 	data := s.Result
 

@@ -140,6 +140,7 @@ const maxCountedBlocked = 1_000
 
 // countBlockedKeys sets each consumer's BlockedKeys: the number of ordering keys that its dead letters block.
 func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers []ConsumerStats) error {
+	// Skip the queries if there is certainly no dead letter.
 	if !slices.ContainsFunc(consumers, func(c ConsumerStats) bool { return c.Dead > 0 || c.AtLeast }) {
 		return nil
 	}

@@ -81,8 +81,8 @@ func (o *Operator) recordResolutions(
 // resolutionsOf returns the resolutions to store for an action on an event at the time now. Usually that is one new
 // resolution.
 //
-// An erasure has deleted all steps of the event, so resolutionsOf also returns the earlier resolution that gave the
-// event up. None of these resolutions has the last error, which is erased too.
+// An erasure is the exception. It has deleted all steps of the event, so an earlier resolution that gave the event up
+// must be stored again, and resolutionsOf returns it too. Neither resolution has the last error, which is erased.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
 
@@ -99,6 +99,7 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 		return []wire.Resolution{r}
 	}
 
+	// The erasure of a finished event gives nothing up, see addResolution.
 	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
 	if e.Erasure != nil { // a repeated erasure keeps the record of the first
 		r = *e.Erasure
@@ -116,7 +117,8 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	return []wire.Resolution{earlier, r}
 }
 
-// recordEdit records an edit of an event's payload, and returns its time.
+// recordEdit records an edit of an event's payload, and returns its time. The resolution is marked as Finished,
+// because an edit does not give the event up.
 func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Decision) (time.Time, error) {
 	now, err := o.db.Upkeep.Clock(ctx, tx)
 	if err != nil {

@@ -54,7 +54,8 @@ func (b *budget) lowerTo(other budget) {
 	b.misses = min(b.misses, other.misses)
 }
 
-// SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
+// SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue. It
+// stops when it has s.Limit matches, has used up its budget, or has finished the last place.
 func (o *Operator) SearchPlaces(
 	ctx context.Context, s Search, from Bookmark,
 ) (found []Match, next Bookmark, err error) {

@@ -64,7 +64,8 @@ func notationOf(id string) notation {
 
 const uuidPattern = `[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`
 
-// patterns are tried in order. Each has the notation of a matching id that is in lower case, and that of any other.
+// patterns are tried in order. A matching id has the notation lower if it has no upper-case letter, and otherwise the
+// notation upper. Both are the same where the case does not make a different notation.
 var patterns = []struct {
 	*regexp.Regexp
 

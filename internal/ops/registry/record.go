@@ -35,7 +35,8 @@ type sample struct {
 // followed by the consumer's printable name.
 const notePrefix = "consumer "
 
-// read loads the consumers' records and the database's time in a new transaction.
+// read loads the consumers' records and the database's time in a new transaction. If the role may not read them, it
+// returns no records and no error.
 func (r *Registry) read(ctx context.Context) (stored map[string]record, now store.Time, err error) {
 	err = r.db.Read(ctx, func(tx *store.Tx) (err error) {
 		stored, now, err = r.load(ctx, tx)

@@ -9,6 +9,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// Before Migrate changes anything, it makes sure that it understands the existing tables. [ReadCatalog] reads their
+// columns and their recorded version into a [Catalog], and validate compares these with what is expected:
+//
+//   - Tables of the current format have the columns in shapes, and those of each [Addition] up to their version.
+//   - Tables of the legacy format, which Migrate converts, have the column lane, and may lack the columns in
+//     addedSinceLegacy.
+//
+// Tables that fit neither format are refused, whereas Migrate creates the tables that are missing.
+
 // Shape lists the columns that a table has on every engine, separated by commas.
 type Shape struct {
 	Name        string // "ledger", or the suffix of a side table

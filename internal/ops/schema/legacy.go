@@ -63,6 +63,8 @@ func convertKeys(ctx context.Context, tx *store.Tx, converter Converter) error {
 	return converter.FenceLegacyKeys(ctx, tx)
 }
 
+// keyChanges returns the new keys that can be computed. If several events would get the same key, only the first event
+// is converted.
 func keyChanges(events []store.Event) (changes []store.KeyChange) {
 	taken := make(store.Keys)
 

@@ -118,6 +118,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 		return p, err
 	}
 
+	// RowSecurity is left out, because securing already has its statement if one is needed.
 	all, err := s.Migrations(s.db.Tables, Layout{Period: layout.Period})
 	if err != nil {
 		return p, err
@@ -136,7 +137,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 		}
 	case p.found.IsComplete():
 		p.statements = statementsAfter(p.found.Version, all)
-	default:
+	default: // some or all tables are missing
 		p.statements = statementsAfter(noVersion, all)
 	}
 

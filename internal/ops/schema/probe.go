@@ -77,6 +77,7 @@ func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) e
 		return err
 	}
 
+	// The newest addition that the tables lack names the version that they need.
 	for _, a := range slices.Backward(s.Additions()) {
 		if found.Version < a.Version {
 			return fmt.Errorf("%w, from version %d to %d: %w", store.ErrPending, found.Version, a.Version, err)

@@ -29,7 +29,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 	for {
 		var (
 			start  = time.Now()
-			before store.Time       // dead letters that were given up earlier have expired
+			before store.Time       // messages that became dead letters earlier have expired
 			dead   []store.Position // the batch's expired dead letters, including the blocking ones
 		)
 

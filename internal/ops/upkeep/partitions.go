@@ -11,8 +11,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// partitionInterval is short, because without a partition for the present period all new events go to the default
-// partition.
+// With inbox.WithPartitioning, the ledger has one partition for each period of time, so that expired events can be
+// removed a partition at a time. The default partition takes the events of periods that have no partition.
+// KeepPartitions creates partitions ahead of time and drops the old ones. The purge deletes the remaining expired
+// events row by row, see tablesToPurge.
+
+// partitionInterval is the pause between two passes of KeepPartitions. It is short, because without a partition for the
+// present period all new events go to the default partition.
 const partitionInterval = 5 * time.Minute
 
 // errFlat means that the ledger should be partitioned, but is a single ("flat") table.
@@ -104,7 +109,7 @@ func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 		if failed == nil && !busy {
 			failed = engine.DropPartition(ctx, u.inTxWithLockRetries, p)
 			busy = u.DB.Engine.ClassifyError(failed) == store.Locked
-			if busy {
+			if busy { // a busy ledger is no failure
 				failed = nil
 			}
 		}

@@ -100,12 +100,12 @@ func (u *Upkeep) purgeTables(
 // the ledger in the order of keys, and skips the recent keys, whose events are unlikely to have expired. So it scans
 // each table three times. With a retention of 14 days, the scans read:
 //
-//  1. the keys with a time, from the oldest to about 14 days ago (until);
+//  1. the keys with a time, from the oldest to about 14 days ago (the field until);
 //  2. the keys that are dated more than clockSkew in the future, whose events may also have been processed long ago;
 //  3. the keys without a time, in the order in which their events were processed.
 //
-// A key only says where to look. Whether a row is deleted depends on when its event was processed (cutoff). Each scan
-// deletes in batches, and pauses between them.
+// A key only says where to look. Whether a row is deleted depends on when its event was processed (the field cutoff).
+// Each scan deletes in batches, and pauses between them.
 type purging struct {
 	upkeep   *Upkeep
 	shard    *store.DB
@@ -244,7 +244,8 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 	}
 }
 
-// purgeSteps deletes the old steps (results of inbox.Once) of events that have no record, because they never succeeded.
+// purgeSteps deletes the old steps (such as the results of inbox.Once) of events that have no record. Such an event has
+// never succeeded, or its record was removed with its partition. Other steps are purged with their events.
 func (p *purging) purgeSteps(ctx context.Context) error {
 	for {
 		var deleted int64

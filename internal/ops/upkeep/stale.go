@@ -19,7 +19,7 @@ const (
 )
 
 // findStale is one pass of the duty that reports stale events: events that were received more than staleAge ago, and
-// are neither processed nor dead.
+// are neither processed nor dead. It logs their number, and passes them to [Upkeep].Stale.
 func (u *Upkeep) findStale(ctx context.Context) error {
 	const brief = true
 
