@@ -37,19 +37,21 @@ var (
 // even while it waits. A later exclusive lock then waits only for consumers, so a short timeout suffices. PostgreSQL
 // cancels an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
 func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) error {
-	var lock, statement string
+	var lockTimeout, statementTimeout string
 
-	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&lock, &statement) },
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&lockTimeout, &statementTimeout) },
 		`SELECT current_setting('lock_timeout'), current_setting('statement_timeout')`)
 	if err != nil {
 		return err
 	}
 
-	const limit = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
+	const setTimeouts = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
 
-	return execPartitionSQL(ctx, tx, noPartition, fmt.Sprintf(limit, "1min", "0"),
-		`LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
-		fmt.Sprintf(limit, lock, statement))
+	allowLongWait := fmt.Sprintf(setTimeouts, "1min", "0")
+	lock := `LOCK TABLE ` + tables + ` IN SHARE UPDATE EXCLUSIVE MODE`
+	restoreTimeouts := fmt.Sprintf(setTimeouts, lockTimeout, statementTimeout)
+
+	return execPartitionSQL(ctx, tx, noPartition, allowLongWait, lock, restoreTimeouts)
 }
 
 // fillPartitionSQL replaces the placeholders for tables, and these placeholders:

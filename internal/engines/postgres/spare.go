@@ -60,7 +60,9 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	switch {
 	case err != nil: // the claim has failed, so there is no spare to keep
 	case inserted > 0:
-		tx.KeepSpare(true)
+		const empty = true // no statement has run since the savepoint
+
+		tx.KeepSpare(empty)
 	default:
 		// Nothing was claimed, and another claim may follow. Release the spare before that claim, because IsClaimedBy
 		// recognises only rows that were written outside savepoints.

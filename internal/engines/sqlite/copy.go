@@ -51,6 +51,6 @@ const (
 	writeEvents = `INSERT INTO {ledger}
 		(key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
 
-	asStamp = `strftime('%Y-%m-%d %H:%M:%f', ? / 1000 / 1000.0, 'unixepoch')`
-	asEvent = `(?, ` + asStamp + `, ` + asStamp + `, ?, ?, ?, ?)`
+	asTime  = `strftime('%Y-%m-%d %H:%M:%f', ? / 1000 / 1000.0, 'unixepoch')`
+	asEvent = `(?, ` + asTime + `, ` + asTime + `, ?, ?, ?, ?)`
 )
