@@ -41,6 +41,7 @@ func begin(c *process.Call, by attempt.Opener) (attempt.State, error) {
 
 	c.Claimer = claims.For(c.Attempt, state.Claim)
 
+	// An earlier call of this attempt, for example under Retry, may have committed and deleted the stored message.
 	if state.Stage == attempt.Deleted {
 		c.Scheduler = completed{c.Scheduler}
 	} else if c.Watchdog != nil {

@@ -74,8 +74,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (*a
 
 	setup := attempt.Setup{DB: a.DB, Event: event}
 
-	// A call that runs inside the dispatched attempt shares that attempt's timeout, even if it gets a new attempt
-	// below. A message that has passed through an in-memory Pub/Sub is no longer inside the dispatched attempt.
+	// A call that runs inside the dispatched attempt shares that attempt's timeout, even if the call gets an attempt of
+	// its own. A message that has passed through an in-memory Pub/Sub is no longer inside the dispatched attempt.
 	_, runsInDispatched := position.Dispatched()
 	if runsInDispatched {
 		dispatched.Source.NoteTransactional()

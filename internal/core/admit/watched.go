@@ -13,8 +13,8 @@ import (
 // the user's code runs, so waiting for the database does not count. If the inbox repeats a run, the time of the earlier
 // run does not count either. A run that outlasts the watchdog fails, whatever it returns.
 //
-// For example, a limit of 10 s may have 9 s left when the call begins. Each run then gets 9 s. If the last run takes 6
-// s, the rest of the attempt has 3 s.
+// For example, a limit of 10 s may have 9 s left when the call begins. Each run then gets 9 s. If the last run takes
+// 6 s, the rest of the attempt has 3 s.
 type watched struct{ process.Scheduler }
 
 // Run implements [process.Scheduler].

@@ -15,7 +15,7 @@ type Claim struct {
 
 	// The remaining fields describe a leased message.
 	Token       store.Token
-	Ordered     bool // completing the message makes another message due, so the transaction cannot delete it
+	Ordered     bool // the message has an ordering key, so its completion must make the key's next message due
 	Unpublished bool // the event is already processed, and only its outputs remain to be published
 	WasRefused  bool // the broker has refused the outputs in the previous attempt
 	Retries     int  // the attempts that counted before this attempt

@@ -8,9 +8,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// A handler can run under two inboxes at once, for example with inbox.AddHandler of one inbox around inbox.Pick of
-// another. Each inbox has its own attempt and its own transaction. The outer attempts are the hosts of the inner
-// attempt. Two things would lose work there, and this file detects both:
+// A handler can run under two inboxes at once, for example if it is added with AddHandler of one inbox, and inbox.Pick
+// chooses another. Each inbox has its own attempt and its own transaction. The outer attempts are the hosts of the
+// inner attempt. Two things would lose work there, and this file detects both:
 //
 //   - The handler writes to a host's transaction, which can still fail after the inner transaction has committed.
 //     Package route notes such a write in the [Nesting], and the call fails with [ErrOuterWrite].

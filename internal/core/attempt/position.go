@@ -27,7 +27,7 @@ type Position struct {
 	InOnce   bool             // the context was given to a function of inbox.Once
 
 	route route
-	left  bool      // see Leave
+	left  bool      // the context belongs to a published message, so searches stop here; see Leave
 	outer *Position // the position of the parent context
 }
 
@@ -66,8 +66,8 @@ func (p *Position) isOn(r route) bool {
 		return r == p.route
 	}
 
-	// A subscriber dispatches before the router has set its names, and the handler need not be named after the
-	// consumer.
+	// The position is in front of the handler, and DispatchContext has made it. The route is empty until the router has
+	// set its names. After that, one matching name is enough, because the handler need not be named after the consumer.
 	return r.topic == "" || r.topic == p.route.topic || r.handler == p.route.handler
 }
 

@@ -46,8 +46,8 @@ type Verdict struct {
 // Stage is the progress of an attempt:
 //
 //	from                   by                                                to
-//	Handling               a commit                                          Processed
-//	Handling               a commit of outputs, which are published next     Publishing
+//	Handling               a commit, or a claim that finds a record          Processed
+//	Handling               the same, if there are outputs to publish         Publishing
 //	Handling               a transaction that deletes the stored message     Deleted
 //	Deleted                the failure of that transaction                   Handling
 //	Handling               ErrSkip                                           Skipped

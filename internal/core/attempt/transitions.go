@@ -68,7 +68,13 @@ var (
 		"add the middleware that calls InTx after Inbox.Middleware")
 )
 
-// open starts a transaction that completes the event. Only the handler may do so, and only once at a time.
+// open gives the middleware or InTx the right to run the transaction that completes the event. It refuses any call that
+// could repeat committed work, or complete the event without its handler:
+//
+//   - After a partial commit, nobody may run another transaction.
+//   - InTx must not take the place of the middleware, and only one InTx may complete the event.
+//   - Only one call may have the right at a time.
+//   - The middleware must not follow an InTx that has committed.
 func (s *State) open(by Opener) error {
 	switch {
 	case s.Partial != nil:
@@ -109,7 +115,8 @@ func (a *Attempt) End(r *Result) (claim Claim, err error) {
 	return claim, err
 }
 
-// close applies the result of the call that open has admitted.
+// close takes back the right that open has given, and applies the call's result. The outcomes Failed, Refused and Held
+// leave the stage as it is, because the event is still to be handled.
 func (s *State) close(r *Result) {
 	by := s.Open
 	s.Open = Nobody
@@ -143,7 +150,8 @@ func (s *State) close(r *Result) {
 	}
 }
 
-// BeginDeletion is called before the commit of a transaction that deletes the stored message.
+// BeginDeletion is called before the commit of a transaction that deletes the stored message. From then on, a renewal
+// of the lease may find the message gone, and that does not mean that the lease is lost.
 func (a *Attempt) BeginDeletion() error {
 	legal := func(s *State) bool { return s.Open != Nobody && s.Claim.IsLeased() }
 
@@ -221,8 +229,8 @@ func (a *Attempt) DropOutputs() error {
 	return a.updateIf("DropOutputs", legal, func(s *State) { s.Stage = Processed })
 }
 
-// NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still
-// unstored if the event was on record.
+// NoteStored records the result of storing a message that came straight from the broker. claim replaces the attempt's
+// claim. Its kind is Leased if the message was stored, and remains Unstored if the event was already on record.
 func (a *Attempt) NoteStored(claim Claim, collides bool) error {
 	legal := func(s *State) bool { return s.Claim.Kind == Unstored }
 

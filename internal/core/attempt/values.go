@@ -10,16 +10,17 @@ func KeepValues(ctx, handlerCtx context.Context) context.Context {
 	return keptValues{Context: ctx, values: handlerCtx, derived: derived}
 }
 
+// keptValues is the result of KeepValues. It looks a key up in the handler's context, and falls back on Context.
 type keptValues struct {
 	context.Context
-	values context.Context
+	values context.Context // the handler's context
 	// derived is set if values descends from Context. Asking both would then double the cost of a lookup with each
 	// retry.
 	derived bool
 }
 
 func (k keptValues) Value(key any) any {
-	if key == (contextKey{}) {
+	if key == (contextKey{}) { // the key of the position
 		return k.Context.Value(key)
 	}
 

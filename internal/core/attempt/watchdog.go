@@ -18,7 +18,7 @@ type Watchdog struct {
 	timer   *time.Timer
 	left    time.Duration // the time that remained at the last pause or resumption
 	resumed time.Time
-	pauses  int
+	pauses  int // the calls of Pause that await their Resume; the clock runs while this is 0
 }
 
 // NewWatchdog returns a paused watchdog.
@@ -63,7 +63,7 @@ func (w *Watchdog) Pause() (left time.Duration) {
 // Resume ends a pause.
 func (w *Watchdog) Resume() { w.ResumeWith(0) }
 
-// ResumeWith ends a pause with at least the given time remaining.
+// ResumeWith ends a pause with at least the given time remaining. It gives back the time of a run that is repeated.
 func (w *Watchdog) ResumeWith(left time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -26,10 +26,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Batches decides which events of one handler share a transaction. There is no timer. A slot is the right to run one
-// transaction. While there is a free slot, an event is processed at once. Otherwise it waits until a slot becomes free,
-// which then takes a batch of waiting events. So at low load each event has its own transaction. The scheduler sets the
-// number of slots and the batch size. Batches is safe for concurrent use, and has goroutines only while batches run.
+// Batches decides which events of one handler share a transaction. It sets no timer to collect them. A slot is the
+// right to run one transaction. While there is a free slot, an event is processed at once. Otherwise it waits until a
+// slot becomes free, which then takes a batch of waiting events. So at low load each event has its own transaction. The
+// scheduler sets the number of slots and the batch size. Batches is safe for concurrent use, and has goroutines only
+// while batches run.
 //
 // An event takes these steps on its own goroutine:
 //
@@ -159,7 +160,9 @@ func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (member *proce
 // such an event fails, and finds it again.
 const maxSuspects = 10_000
 
-// finishAlone is called when an event has been processed alone. If that has failed, the event becomes a suspect.
+// finishAlone is called when an event has been processed alone, and releases its slot. If the event has failed, it
+// becomes a suspect: its later deliveries run alone until one succeeds. ignored means that the handler has returned
+// ErrSkip, which would also have failed a batch.
 func (b *Batches) finishAlone(c *process.Call, s *slot, used usage, err error, ignored bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

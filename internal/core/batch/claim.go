@@ -15,7 +15,8 @@ import (
 // A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an
 // event that needs more than that unclaimed, and the event then runs alone.
 
-// findHolds finds out which of the members' ordering keys are held. It is called before the transaction begins.
+// findHolds finds out which of the members' ordering keys are held, which means that a stored message of the key must
+// be handled first. It is called before the transaction begins.
 func (r *batch) findHolds(ctx context.Context) (err error) {
 	var keys []store.OrderingKey
 
@@ -26,7 +27,7 @@ func (r *batch) findHolds(ctx context.Context) (err error) {
 	}
 
 	if len(keys) > 0 {
-		const alone = false
+		const alone = false // the claim has several events
 
 		var noShardKey store.ShardKey
 
@@ -46,7 +47,7 @@ func (r *batch) claim(ctx context.Context) error {
 		return err
 	}
 
-	var others []identity.Key
+	var others []identity.Key // the unclaimed events from the broker, which may be duplicates
 
 	for _, m := range byKey {
 		if fresh[m.Call.Event.Key] {
@@ -110,8 +111,9 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 	return inserted, err
 }
 
-// markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If
-// the batch has claimed another event of the same key, the key is free, and the member stays unclaimed.
+// markHeld decides about the members with an ordering key that are neither claimed nor duplicates. It marks them as
+// held, so that the subscriber stores them and the batch can continue. If the batch has claimed another event of the
+// same key, the key cannot be held, and the member stays unclaimed.
 func markHeld(members []*process.Member) {
 	for _, m := range members {
 		key := orderingKeyOf(m)

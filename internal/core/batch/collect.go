@@ -11,6 +11,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// A handler of inbox.Batch only offers its message to Collect. After the last handler, callCollected calls the user's
+// function once with all messages that Collect has taken. If Collect does not take a message, the handler calls the
+// function at once, with that message alone.
+
 // collection has the messages of a batch for which one function of inbox.Batch is called before the commit.
 type collection struct {
 	fn       *process.BatchFunc
@@ -35,7 +39,7 @@ func (r *batch) Collect(m *process.Member, fn *process.BatchFunc, msg *message.M
 		return false
 	}
 
-	r.setWrote(m, false)
+	r.setWrote(m, false) // the function has yet to run for this member, see unclaim
 
 	copied := msg.Copy()
 	copied.SetContext(context.WithoutCancel(msg.Context()))

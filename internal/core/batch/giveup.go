@@ -83,6 +83,8 @@ func (r *batch) giveUp() {
 	r.batches.releaseLocked(r.slot, observation{})
 }
 
+// cancelUnlessCommitting marks the batch as overdue and cancels its context, unless the commit has begun. It returns
+// what advance has recorded last.
 func (r *batch) cancelUnlessCommitting() (running *process.Member, reached stage) {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()

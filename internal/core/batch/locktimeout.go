@@ -68,7 +68,7 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 // timing them in the commit would be too late.
 func (r *batch) checkBeforeCommit(ctx context.Context, m *process.Member) error {
 	if r.batches.limiter == nil || r.Store.LockTimeout == 0 {
-		const thorough = true
+		const thorough = true // also detects a handler's COMMIT that is followed by BEGIN
 
 		return m.CheckClaim(ctx, thorough)
 	}
@@ -127,8 +127,9 @@ func (c *contention) noteConflict(now time.Time) {
 	c.floor = minLockTimeout
 }
 
-// noteOutlasted records that a call has outlasted a timeout without an error. That says nothing about the timeout if
-// another batch has had a conflict since this batch began.
+// noteOutlasted records that a call has outlasted a timeout without an error, so later timeouts must be longer. It does
+// nothing if another batch has had a conflict since this batch began, because the call's duration then says nothing
+// about the timeout.
 func (c *contention) noteOutlasted(began time.Time, timeout time.Duration) {
 	if began.After(c.lastConflict) {
 		c.floor = max(c.floor, 2*timeout)

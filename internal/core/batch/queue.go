@@ -12,8 +12,8 @@ import (
 
 // Batches.waiting is the queue of one handler's events. An event's goroutine joins it in enqueueAndWait, and then
 // sleeps. Whenever a slot is free, fillSlots calls takeWaiters, which moves the next events from the queue to
-// Batches.running. Each waiter finally gets one turn: the result of its batch, a slot in which to run alone, or a
-// refusal.
+// Batches.running. Unless its context ends while it is in the queue, each waiter finally gets one turn: the result of
+// its batch, a slot in which to run alone, or a refusal.
 
 // waiter is an event that waits for its turn, and then for the end of its transaction.
 type waiter struct {
@@ -39,8 +39,9 @@ var refusal = turn{}
 func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 	w := b.enqueue(c)
 
-	// Publishing and the function of inbox.Batch come after the handler, so the ordering key's next message could get
-	// ahead of them. Without either, the subscriber may dispatch that message now.
+	// The next message of the ordering key can share this event's batch only if the subscriber dispatches it now. That
+	// is unsafe if this event may publish or uses inbox.Batch: both happen after the handler has returned, so the next
+	// message could get ahead of them.
 	nextCouldOvertake := c.MayHaveOutputs || c.HasPublished() || b.collects.Load()
 	if !nextCouldOvertake {
 		c.Ticket.DispatchNext()
@@ -51,7 +52,7 @@ func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 		predecessorDone = c.Ticket.PredecessorDone()
 	}
 
-	if !c.InTx {
+	if !c.InTx { // InTx may complete work that cannot be repeated, so it keeps waiting after its context has ended
 		contextDone = c.Context.Done()
 	}
 

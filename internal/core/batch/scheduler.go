@@ -16,7 +16,7 @@ import "time"
 type scheduler struct {
 	sizer       sizer
 	connections int  // the connections that the last call of plan was allowed
-	observed    bool // a transaction has finished
+	observed    bool // at least one transaction has finished
 
 	// active is the strategy in use, incumbent is the best strategy so far, and challenger is the strategy on trial.
 	// All three are equal, except during a trial and the period after it.
@@ -34,8 +34,8 @@ type scheduler struct {
 
 	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
 	busyTime     time.Duration
-	running      int             // the open transactions
-	runningUnder [strategies]int // the open transactions, by the strategy that has started them
+	running      int             // the transactions that hold a slot
+	runningUnder [strategies]int // the same transactions, by the strategy that has started them
 	advancedAt   time.Time       // when busyTime was last brought up to date
 }
 
@@ -65,8 +65,8 @@ const (
 	// trialBudget is the share of throughput that the trials of a slower strategy should cost.
 	trialBudget   = 0.01
 	minTrialPause = time.Second
-	// maxCostlyTrialPause bounds the pause that trialBudget asks for. That pause ends when throughput changes by
-	// changeFactor.
+	// maxCostlyTrialPause bounds the pause that trialBudget asks for. That pause ends early if the throughput changes
+	// by changeFactor, see [record.isDue].
 	maxCostlyTrialPause = time.Minute
 	changeFactor        = 2.5
 

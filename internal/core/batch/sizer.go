@@ -27,7 +27,8 @@ const (
 //
 // observe updates the estimates after each transaction, and size returns the lowest of the limits that follow from
 // them. For example, calls of 1 ms allow 75 events (targetHold). If 1% of the calls fail, at most 14 events remain
-// (maxRepeated). If each call also sets 7 savepoints, at most 9 remain (maxSubtransactions).
+// (maxRepeated). If each call also sets 7 savepoints, at most 9 remain (maxSubtransactions). Lock conflicts, or a low
+// overhead per transaction, can reduce the size further.
 type sizer struct {
 	maxSize int
 

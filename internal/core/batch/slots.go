@@ -7,7 +7,7 @@ import (
 )
 
 // slot is the right to run one transaction. fillSlots creates slots for waiting events, up to the number that plan
-// allows. It is called whenever an event arrives or may have become ready, and whenever a slot is released.
+// allows. fillSlots runs whenever an event arrives or may have become ready, and whenever a slot is released.
 //
 // A slot is released when its transaction ends, or when its timer fires because the transaction takes too long. In the
 // second case the transaction may continue, but it no longer keeps other events waiting.
@@ -64,7 +64,7 @@ func (b *Batches) plan() (slots, size int) {
 
 	slots, size = b.scheduler.plan(connections, b.inFlight())
 	// If batches save little, leaving the pool's reserve idle would make them slower than no batching. So the handler
-	// also gets the spare connections of that reserve.
+	// also gets the spare connections of that reserve, see [connectionBudget].
 	if slots == connections && b.scheduler.savesLittle(size) {
 		slots += spare
 	}

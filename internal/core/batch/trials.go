@@ -26,9 +26,9 @@ func (s *scheduler) endPeriod() {
 		s.activate(s.incumbent)
 	case s.challenger != s.incumbent: // the incumbent's period after the trial is over
 		s.adopt(s.judgeTrial())
-	// Switch without a trial if the incumbent no longer suits the load, or if the first period shows calls over a
-	// network.
 	case !s.isPromising(s.incumbent), isFirstPeriod && s.sizer.fastestCall > localCall.Seconds():
+		// The incumbent no longer suits the load, or the first period shows calls over a network. In both cases, wide
+		// takes over without a trial.
 		s.adopt(wide)
 	default:
 		s.startDueTrial()
@@ -81,6 +81,7 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 // narrow runs only against wide, and only if its best possible rate exceeds the current rate.
 func (s *scheduler) isNarrowPromising() bool {
 	p := s.period
+	// p.inFlight is a sum over the period's transactions, so this requires an average of three events per slot.
 	busy := p.inFlight >= 3*narrowSlots*p.transactions
 	perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
 	couldWin := p.hasBatches() && narrowSlots/perEvent > p.rate()

@@ -10,9 +10,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// unclaim is called after the batch has failed. A handler that has committed the transaction by itself has also
-// committed the claims of members for which nothing was written. unclaim makes these events unprocessed again. The
-// events are lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
+// unclaim is called after the batch has failed. Normally the rollback has removed all claims. But a handler that has
+// committed the transaction by itself has also committed the claims of the members whose user code has not run, and
+// these events would count as duplicates from now on. unclaim makes them unprocessed again.
+//
+// The events are lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
 func (r *batch) unclaim() error {
 	var keys []identity.Key
 

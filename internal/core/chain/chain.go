@@ -104,6 +104,8 @@ type observer struct {
 	returned    bool
 }
 
+// Value watches for three lookups: of the inbox's transaction, of another transaction, and of the subscriber's name by
+// PoisonQueue.
 func (o *observer) Value(key any) any {
 	value := o.Context.Value(key)
 
@@ -138,6 +140,8 @@ type contextTx interface {
 	Rollback(ctx context.Context) error
 }
 
+// Done watches for Retry. It sets a savepoint when Retry begins an attempt, and rolls back to that savepoint when Retry
+// waits after a failure. If either step fails, Done returns a closed channel.
 func (o *observer) Done() <-chan struct{} {
 	proceed := true
 
@@ -201,7 +205,8 @@ func (o *observer) onRetry(step func(level int) error) bool {
 	o.found |= Retry
 
 	if o.aborted == nil {
-		// A Retry has two frames during an attempt, and one frame while it waits.
+		// The level is the number of Retries on the stack. A Retry has two frames during an attempt, and one frame
+		// while it waits.
 		if err := step((s.retryFrames + 1) / 2); err != nil {
 			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w",
 				o.member.Call.Event.Event, err)

@@ -15,7 +15,7 @@ type Guard struct {
 	Advice  *advice.Log
 	Handler message.HandlerFunc
 
-	deliveries, calls call.Sampler
+	deliveries, calls call.Sampler // choose when InspectOutside and CallHandler read the stack, which is expensive
 }
 
 // insideWarnings are logged for code that runs inside the transaction.

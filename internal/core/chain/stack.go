@@ -15,6 +15,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
+// This file recognises known code on the call stack. identify maps one frame to one of the [Parts], and there are three
+// ways to use it:
+//
+//	readStack  collects the parts up to the nearest call of observe, which encloses the handler
+//	callerAt   identifies a single frame, which is cheap enough for every call of the context's Done
+//	Outside    looks at the whole stack, for the middlewares in front of the inbox
+
 // Parts is a set of known code that ran around or in a handler.
 type Parts uint16
 
@@ -126,6 +133,7 @@ type stack struct {
 
 func (s stack) isPoisoning() bool { return s.underObserve && s.parts.Has(poisoning) }
 
+// readStack describes the stack of its caller, from the innermost frame outwards.
 func readStack() (s stack) {
 	var (
 		pcs    [256]uintptr

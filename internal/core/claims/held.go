@@ -8,8 +8,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// UnlessHeld claims the event of a message that comes straight from the broker, unless a stored message holds its
-// ordering key. See [store.HeldKeys].
+// UnlessHeld claims the event of a message that comes straight from the broker, unless its ordering key is held. A key
+// is held if it has a stored message, which later messages must not overtake. The outcome is then Held, and the
+// subscriber stores this message too. See [store.HeldKeys].
+//
+// On most databases the claim's INSERT tests the key, and inserts nothing if the key is held. Where the INSERT cannot
+// do that, Prepare reads the held keys before the transaction. [Holds] hides the difference.
 type UnlessHeld struct {
 	Key store.OrderingKey
 
@@ -40,7 +44,8 @@ func (u *UnlessHeld) Claim(ctx context.Context, m *process.Member) (attempt.Outc
 		return outcome, err
 	}
 
-	// The event may also be stored already. The subscriber finds that out when it stores the message.
+	// The event is not processed, so its key is held, or the event itself is stored already. The subscriber finds out
+	// which when it stores the message.
 	return attempt.Held, nil
 }
 

@@ -14,8 +14,10 @@ import (
 type Leased struct {
 	process.Insert // embedded for its empty Prepare method
 
-	Token   store.Token
-	Ordered bool // completing the message makes another message due, so the transaction cannot delete it
+	Token store.Token
+	// Ordered is set if the message has an ordering key. Its completion must make the key's next message due, so the
+	// handler's transaction cannot simply delete it.
+	Ordered bool
 }
 
 // Claim implements [process.Claimer]. Normally the first statement claims the event. If it does not, either the lease

@@ -31,8 +31,8 @@ type Ticket struct {
 	key          string
 	msg          *message.Message
 	dispatchNext func()
-	keepsNext    atomic.Bool
-	refused      atomic.Bool
+	keepsNext    atomic.Bool // set by KeepNext
+	refused      atomic.Bool // set by NackAfterPredecessor
 }
 
 // Outcome records whether a message has succeeded or failed.

@@ -7,9 +7,9 @@ import "maps"
 // Only a message tells which subscription belongs to which handler. So a handler that stops without any message stays
 // listed while a subscription that could be its own is still waiting for a first message.
 //
-// For example, a router starts the handlers A and B as subscriptions 1 and 2. Both handlers are listed with false. A
-// message for A on subscription 2 turns A to true. If subscription 1 then ends without a message, no subscription is
-// left that could belong to B, so B is no longer listed.
+// For example, a router with the handlers A and B begins two subscriptions, and both handlers are listed with false. A
+// message for A on one subscription turns A to true. If the other subscription then ends without a message, no
+// subscription is left that could belong to B, so B is no longer listed.
 func (rs *Routers) Handlers() map[string]bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -38,6 +38,7 @@ func (rs *Routers) Handlers() map[string]bool {
 	return handlers
 }
 
+// assign records the handler of a subscription, which its first message has revealed.
 func (r *router) assign(s *subscription, handler string) {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
@@ -49,7 +50,7 @@ func (r *router) assign(s *subscription, handler string) {
 // updateUnassigned is called when a subscription begins. It forgets the handlers that the router no longer has, and
 // adds the router's new handlers to r.unassigned. The caller holds the lock.
 func (r *router) updateUnassigned() {
-	names := r.Handlers()
+	names := r.Handlers() // the method of Watermill's router, which returns a copy
 	for s := range r.subscriptions {
 		delete(names, s.handler)
 	}

@@ -46,8 +46,8 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 	return out, nil
 }
 
-// inFlight has the answers that may be outstanding. An answer follows the publishing of the messages that the handler
-// has returned.
+// inFlight has the answers, which are acks or nacks, that the router may still owe for dispatched messages. The router
+// answers only after it has published the messages that the handler has returned.
 type inFlight []routed.Answer
 
 // add appends answers. If the slice is full, it first drops the messages that have been acked or nacked.

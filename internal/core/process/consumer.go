@@ -26,7 +26,7 @@ type consumer struct {
 	hasDeadlocked       atomic.Bool  // a rollback has freed the handler from a deadlock, see deadlockWatch
 	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
-	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
+	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
 
 	throttle throttle
 }

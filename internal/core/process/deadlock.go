@@ -103,7 +103,15 @@ func (t *Transaction) rollBack(m *Member, demand session.Demand) {
 	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, m.Call.Event.Event, reason)
 }
 
-// judgeRollback is called when the user code has ended, and decides whether a rollback has resolved a deadlock.
+// judgeRollback is called when the user code has ended, and decides whether a rollback has resolved a deadlock:
+//
+//	the handler has returned                  verdict
+//	long after the rollback                   slow: it runs again, and may block others for longer
+//	at once                                   deadlocked: the attempt fails
+//	at once, but it has the sql.Tx itself     slow at the call's first rollback, and deadlocked at a later one
+//
+// The last case is uncertain, because the handler may have been using the transaction unseen, and then also returns at
+// once.
 func (t *Transaction) judgeRollback() {
 	if !t.watch.rolledBack {
 		return
@@ -124,9 +132,7 @@ func (t *Transaction) judgeRollback() {
 		return
 	}
 
-	// The handler is slow, or it has the sql.Tx itself. In the second case it may have been using the transaction
-	// unseen, and then also returns at once. So it counts as slow at the call's first rollback, and as deadlocked only
-	// if it returns at once after a further rollback.
+	// The handler is slow, or it has the sql.Tx itself.
 	c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
 	t.deadlocked = returnedAtOnce && c.settings.rolledBack
 	c.settings.rolledBack = true

@@ -16,14 +16,15 @@ import (
 // keptMessages are the messages that a handler has given to inbox.Publisher. Member.mu guards them.
 type keptMessages struct {
 	publications []wire.Publication
-	goroutines   []string // the goroutine that made each publication while an InTx was running
+	goroutines   []string // for each publication, the goroutine that made it; "" if no InTx was running
 	runningInTx  int      // the calls of inbox.InTx that are running inside the handler
 	abandoned    bool     // see [Member.Abandon]
 	failure      error    // why the transaction must not be committed
 }
 
-// Keep implements [publish.Keeper]. If the handler has returned, Keep waits for the end of the transaction. After
-// [Member.Abandon], it returns false without waiting.
+// Keep implements [publish.Keeper]. It keeps a publication only while the handler is running. A later call, from a
+// goroutine that has outlived the handler, waits for the end of the transaction: after a commit the caller may publish
+// at once, and otherwise it gets an error. After [Member.Abandon], Keep returns false without waiting.
 func (m *Member) Keep(p wire.Publication) (kept bool, err error) {
 	m.mu.Lock()
 	open := m.open.Load()
@@ -73,8 +74,8 @@ func (m *Member) Kept() []wire.Publication {
 	return m.kept.publications
 }
 
-// Abandon revokes a transaction that is going to be rolled back although its function is still running. From now on,
-// the function's messages are published at once.
+// Abandon revokes a transaction that is going to be rolled back although the user's code is still running, because a
+// PoisonQueue inside it has taken the message. From now on, that code's messages are published at once.
 func (m *Member) Abandon() {
 	m.mu.Lock()
 	m.kept.abandoned = true

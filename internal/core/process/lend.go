@@ -12,8 +12,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
-// CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the
-// transaction's context.
+// The middleware lends its message to the handler. CallHandler puts the transaction into the message's context
+// (lendMessage), calls the handler, removes the transaction from the messages that the handler returns (detachOutputs),
+// and gives the message its original state again (restoreMessage). The middleware later calls KeepHandlerValues and
+// EndContexts, which deal with the contexts that the handler has left behind.
+
+// CallHandler calls a handler with the call's message. While the handler runs, the message's context leads to the
+// transaction. ctx is the transaction's context.
 func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
 	c := m.Call
 	start := m.transaction.p.Timed.Now()
@@ -27,7 +32,7 @@ func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*mes
 	defer m.restoreMessage(&l)
 
 	returned := false
-	if m.steps != nil {
+	if m.steps != nil { // the handler's step is also timed if it panics
 		defer call.IfAborted(&returned, func(_ call.Ending, err error) { m.steps.add(StepHandler, start, err) })
 	}
 
@@ -139,7 +144,8 @@ func (m *Member) restoreMessage(l *loan) {
 	msg.Metadata = l.metadata
 	msg.Payload = l.payload
 
-	if msg.UUID != l.uuid { // a subscriber may be reading the UUID, to log its wait for the ack
+	// A needless write would be a data race: a subscriber may be reading the UUID, to log its wait for the ack.
+	if msg.UUID != l.uuid {
 		msg.UUID = l.uuid
 	}
 }

@@ -98,7 +98,7 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
 	defer func() {
 		session := m.transaction.Session
-		needsNewTransaction := session.Explain(nil) != nil
+		needsNewTransaction := session.Explain(nil) != nil // Explain turns nil into an error only in that case
 		if !needsNewTransaction {
 			return
 		}
@@ -128,7 +128,8 @@ func (m *Member) CheckOpen(ctx context.Context) error {
 	return m.CheckClaim(ctx, thorough)
 }
 
-// CheckClaim is like CheckOpen. If thorough is set, it also detects that the handler has begun another transaction.
+// CheckClaim is like CheckOpen. If thorough is set, it also detects that the handler has ended the transaction and then
+// begun another.
 func (m *Member) CheckClaim(ctx context.Context, thorough bool) error {
 	if err := m.Check(); err != nil {
 		return err

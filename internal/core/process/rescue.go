@@ -11,7 +11,8 @@ import (
 
 // If a handler commits the transaction by itself, its claim is committed before the inbox has stored any messages. In a
 // batch, so are the claims of the other events. The transaction then fails, and the next attempts find duplicates,
-// which publish only the messages on record.
+// which publish only the messages on record. The handlers' messages would be lost, so RescueOutputs stores them in a
+// transaction of its own.
 
 // RescueOutputs is called after a failed transaction has been stopped. It stores the messages of the handlers that have
 // succeeded, if their claims are committed. Any goroutine may call it, also repeatedly.

@@ -15,7 +15,7 @@ type settings struct {
 	longTurns bool               // the handler's goroutines wait longer for each other's transactions
 	guarded   bool               // each statement gets a savepoint
 	isolation sql.IsolationLevel // sql.LevelDefault if none was chosen
-	patience  time.Duration      // see [session.Session.Patience]
+	patience  time.Duration      // the extra time for which the handler may repeat a read, see changeIsolation
 	polled    bool               // the handler has kept repeating a read at SERIALIZABLE
 
 	rolledBack bool // a deadlockWatch has ended an earlier transaction
@@ -79,6 +79,10 @@ func (p *Processor) lengthenTurns(c *Call, t *Transaction) {
 }
 
 // changeIsolation makes the call's next transaction begin at the level that its failed transaction t has needed.
+//
+// A handler may also repeat a read in order to wait for another commit, which the locks of SERIALIZABLE would block.
+// The session ends such a transaction too. Each repetition gets more patience, so that a handler which is only slow
+// finishes. If a handler has polled and then needs SERIALIZABLE again, no level suits it, and the user gets a warning.
 func (p *Processor) changeIsolation(c *Call, t *Transaction, needed sql.IsolationLevel) {
 	s := &c.settings
 	if s.polled && needed == sql.LevelSerializable {

@@ -43,10 +43,11 @@ const (
 // for concurrent use.
 //
 // For example, three conflicts in a row raise the debt to 30. The next 16 transactions then run one at a time, and the
-// debt is set to 20. If 20 further transactions end without a conflict, the throttle is open again. If the debt exceeds
-// 20 before that, the next serial phase has 32 transactions.
+// debt is set to 20. After that phase, 20 transactions without a conflict repay the debt, and the throttle is open
+// again. If the debt exceeds 20 before that, the next serial phase has 32 transactions.
 type throttle struct {
-	// running counts the permits that a serial transaction waits for. After a stall, a new counter replaces it.
+	// running counts the permits that are in use, which must be 0 before a serial transaction begins. If a handler
+	// seems to hang, acquire replaces the counter, so that its permit no longer counts.
 	running atomic.Pointer[atomic.Int32]
 
 	// These fields are changed under mu, and also read without it.
@@ -178,6 +179,7 @@ func (t *throttle) beginLongestPhase() {
 	t.beginPhase()
 }
 
+// beginPhase begins a serial phase that is twice as long as the previous one, from firstPhase up to longestPhase.
 func (t *throttle) beginPhase() {
 	t.left = min(max(firstPhase, 2*t.phase.Load()), longestPhase)
 	t.deadline = time.Time{}
@@ -244,6 +246,7 @@ func (t *throttle) newPermit(revocable bool) permit {
 	return p
 }
 
+// counter returns the current counter of permits, and creates it if necessary.
 func (t *throttle) counter() *atomic.Int32 {
 	for {
 		if running := t.running.Load(); running != nil {

@@ -108,9 +108,10 @@ func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) [
 	return copies
 }
 
-// WithAddedMetadata returns copies of messages with the metadata that a failed publisher has added to the given copies.
-// A decorator may have taken it from the context, which is not saved. If a payload has changed, the metadata may
-// describe that payload, and is left out.
+// WithAddedMetadata prepares messages for another attempt after a publisher has failed. given are the copies that this
+// publisher has got. The result has copies of messages, with any metadata that the publisher has added to given: a
+// decorator may have taken that metadata from the context, which is not saved. If a payload has changed, the metadata
+// may describe the changed payload, and is left out.
 func WithAddedMetadata(messages, given []*message.Message) []*message.Message {
 	copies := Copy(messages)
 

@@ -44,7 +44,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("inbox: publisher %q: message %d of %d is nil", p.name, i+1, len(messages))
 	}
 
-	_, chained := p.broker.(*Publisher)
+	_, chained := p.broker.(*Publisher) // the messages go on to another inbox's publisher, which may keep them
 
 	keepers := make([]Keeper, len(messages))
 	for i, msg := range messages {

@@ -10,6 +10,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// In Watermill's requestreply component, a request and its replies share an operation id in their metadata.
+// [identity.IsRequest] tests for that id, so it is true of both. Only a reply also has hasErrorKey.
+
 // hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
 const hasErrorKey = "_watermill_requestreply_has_error"
 
@@ -26,8 +29,8 @@ func IsNewRequest(msg, handled *message.Message) bool {
 		msg.Metadata[identity.OperationKey] != handled.Metadata[identity.OperationKey]
 }
 
-// IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the
-// reply again.
+// IsReply reports whether a publication has the operation id of a request, and so counts as a reply. A reply stays
+// saved after it is published, because the caller may repeat its request, and then needs the reply again.
 func IsReply(p wire.Publication) bool {
 	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
 		// A request on its way to the poison topic also has an operation id, but is no reply.

@@ -68,7 +68,8 @@ func (d Delivery) routerTopic() string {
 // expects each duplicate to return the messages again.
 const oldTestPublisher = "inboxtest.discard"
 
-// mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.
+// mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher. They may
+// if their topic is known, and no message for that topic has failed.
 func (d Delivery) mayOvertake(failed publish.Failures) bool {
 	topic := d.routerTopic()
 

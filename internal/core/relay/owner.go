@@ -60,7 +60,8 @@ func (p *pass) readProcesses(ctx context.Context) error {
 }
 
 // keepLease takes or renews a consumer's lease, which keeps the processes that have the same publishers from sending
-// the same messages. If another process has the lease, the pass skips the consumer from now on.
+// the same messages. leads reports whether this process has the lease. If it does not, the pass skips the consumer from
+// now on.
 func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err error) {
 	duration := p.DB.Timing.Resend
 	if time.Until(p.leasedUntil[consumer]) > duration/2 {

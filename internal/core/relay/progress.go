@@ -26,8 +26,8 @@ import (
 //   - readAnswer removes the returned messages if the router has taken them and acked. Nothing announces the ack, so
 //     code calls readAnswer before it relies on a progress.
 //
-// Each change that the database needs increments changes, and [Relay.Save] later catches up. The deliveries of an event
-// take turns at publishing, see takeTurn. The callers of all methods hold Relay.mu.
+// Each change that the database needs increments the counter changes, and [Relay.Save] later catches up. The deliveries
+// of an event take turns at publishing, see takeTurn. Whoever calls a method of progress holds Relay.mu.
 type progress struct {
 	event  store.Event
 	shard  *store.DB // nil: the event's shard key decides
@@ -54,6 +54,8 @@ type progress struct {
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, " +
 	"and deliver the event again"
 
+// newProgress copies the returned messages, which the router may change, and removes the cancellation from their
+// contexts.
 func newProgress(outputs wire.Outputs) *progress {
 	outputs.Returned = publish.Copy(outputs.Returned)
 
@@ -81,7 +83,8 @@ func (p *progress) isPublishing() bool {
 	return (p.turn != nil || isWithRouter) && time.Since(p.calledAt) < p.callLimit
 }
 
-// noteKept records which messages of inbox.Publisher are left.
+// noteKept records which messages of inbox.Publisher are left. If some have been published, the last error is obsolete,
+// unless the returned messages have failed too.
 func (p *progress) noteKept(left []wire.Publication) {
 	if len(left) != len(p.left.Kept) {
 		p.changes++
@@ -110,7 +113,9 @@ func (p *progress) noteReturnedFailure(text string) {
 	p.left.ReturnedFailed = true
 }
 
-// noteResult records what the router's publisher has reported about the returned messages.
+// noteResult records what the router's publisher has reported about the returned messages. After a success, they are no
+// longer left. After a failure, they stay saved for a redelivery. If the failed publisher is an inbox.Publisher and has
+// got exactly these messages, noteResult also saves its call, so that the relay can repeat it without the router.
 func (p *progress) noteResult(result publish.Result) {
 	p.endHandover()
 	if len(p.left.Returned) == 0 {

@@ -14,7 +14,8 @@
 //	blocks.go    which messages wait behind a failed message
 //
 // An event has two kinds of outputs. Kept messages are those that the handler has given to inbox.Publisher, and the
-// relay publishes them itself. Returned messages are the handler's result, which only the router can publish.
+// relay publishes them itself. Returned messages are the handler's result, which the router publishes. The relay can
+// repeat a failed call of the router only if the router's publisher is an inbox.Publisher.
 //
 // The database always has a superset of the unpublished messages, and so does each process. Losing either side's
 // progress therefore repeats a message, and never loses it.
@@ -84,8 +85,8 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		return nil, err
 	}
 
-	// The router has failed to publish before. Pause here, because a broker may redeliver at once, and Retry does not
-	// see the router's failures.
+	// Routed shows that the router has failed to publish these messages before. Pause here, because a broker may
+	// redeliver at once, and Retry does not see the router's failures.
 	if left.Routed != nil && !d.hasInboxSubscriber() {
 		p.backoff = min(2*p.backoff+store.RetryPause, time.Second)
 		store.Sleep(ctx, p.backoff)

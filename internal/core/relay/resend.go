@@ -30,9 +30,9 @@ const (
 // Run publishes the outputs that have waited in vain for a redelivery, until ctx ends. It runs in every process,
 // because the process that does the upkeep may lack the publishers.
 //
-// Run makes a pass every few seconds. A pass reads the due outputs of each shard in pages (resendShard), and publishes
-// those for which this process is responsible (resend). After a publisher's failure, later outputs for the same
-// destination wait, see [blocks]. While passes keep failing, one pass per Timing.Overtake begins without blocking.
+// Run makes a pass every 10 s by default. A pass reads the due outputs of each shard in pages (resendShard), and
+// publishes those for which this process is responsible (resend). After a publisher's failure, later outputs for the
+// same destination wait, see [blocks]. While passes keep failing, one pass per Timing.Overtake begins without blocking.
 func (r *Relay) Run(ctx context.Context) {
 	defer r.Save()
 
@@ -141,6 +141,7 @@ func readDue(ctx context.Context, shard *store.DB, after store.Position) ([]stor
 			return nil, err
 		}
 
+		// The page has the oldest outputs first. Cut off those that are too young by the database's clock.
 		now, err := shard.Upkeep.Clock(ctx, tx)
 		for len(due) > 0 && now.Time().Sub(due[len(due)-1].Since.Time()) < shard.Timing.Resend {
 			due = due[:len(due)-1]

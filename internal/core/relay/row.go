@@ -16,11 +16,13 @@ func Stamp(o *wire.Outputs) {
 	o.Program = program()
 }
 
-// Row returns the row that stores outputs. The row waits, which means that Inbox.Run is to resend it, if it has
-// returned messages that have failed, or a publication that is not a reply. Outputs without a stamp never wait.
+// Row returns the row that stores outputs. A row that waits is resent by Inbox.Run. It waits if it has either of these:
 //
-// Returned messages count as waiting for a resend only after a known failure. Until then the broker's redelivery is
-// responsible for them, and after a crash nobody could tell whether the router had published them.
+//   - A publication of inbox.Publisher that is not a reply. Replies stay saved only for a repeated request.
+//   - Returned messages that are known to have failed. Until then the broker's redelivery is responsible for them, and
+//     after a crash nobody could tell whether the router had published them.
+//
+// Outputs without a stamp, which an earlier version has stored, never wait.
 func Row(o wire.Outputs) store.Outputs {
 	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
 	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })

@@ -16,13 +16,14 @@ import (
 // returned messages to the router (a handover), the next delivery also waits for the router's answer.
 //
 // The next delivery brings the outputs that it has read from the database, where another process may have recorded
-// progress too. If this process has b, c and d left to publish, and the database has a and d, then only d is left.
+// progress too. If the database has fewer calls left than this process, mergeProgress keeps only the calls that both
+// have. If this process has b, c and d left to publish, and the database has a and d, then only d is left.
 
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of
 // them. If the other delivery makes no progress, both publish. The caller must call endTurn.
 //
-// fromDelivery reports that left consists of the messages of d.Outputs, and not of the messages that an earlier delivery has
-// left in memory.
+// fromDelivery reports that left consists of the messages of d.Outputs, and not of the messages that an earlier
+// delivery has left in memory.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, fromDelivery bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -37,7 +38,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 
 // awaitTurn waits until no delivery has the turn and no router has the returned messages, and returns the progress of
 // the outputs. It returns nil if this process knows nothing about their commit, or if it gives up waiting. The caller
-// holds r.mu.
+// holds r.mu, which is released during the wait.
 func (r *Relay) awaitTurn(ctx context.Context, d Delivery) *progress {
 	for {
 		p := r.events[d.Event.Key]

@@ -14,6 +14,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// A handler may publish its own message again, to the topic from which it came. If the copy still has the event's id,
+// the same consumer receives it and skips it as a duplicate, so the message is lost without a trace. Check makes that
+// mistake loud.
+
 var errOwnCopy = errors.New("the message has the id of the event that is being handled, " +
 	"so this consumer would skip it as a duplicate; give it a new id; if the topic is on another broker, " +
 	"use inbox.WithoutTx")

@@ -23,7 +23,8 @@ type Messages struct {
 	IsCopy func(ctx context.Context, msg *message.Message, ev identity.Event) bool
 }
 
-// Route implements [publish.Host].Route.
+// Route implements [publish.Host].Route. It returns the member whose transaction keeps msg, or nil if msg is to be
+// published at once. It warns if a message that is published at once was probably meant for a transaction.
 func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	innermost := attempt.From(msg.Context())
 
@@ -43,7 +44,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 		return m.routeInTx(msg, own, member)
 	case own != nil:
 		m.warnOfPublishingWithoutTx(msg, own.Attempt)
-	case innermost.Attempt == nil:
+	case innermost.Attempt == nil: // warn if a handler has published without passing on its context
 		bypass.Find(m.DB.Pool.DB).WarnOfCallSite(advice.PublishWithoutContext)
 	case innermost.Member() != nil && !chained:
 		m.Advice.Warn(advice.PublishInOtherInbox, innermost.Attempt.Event.Consumer)
@@ -54,10 +55,11 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 
 func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *process.Member) publish.Keeper {
 	switch {
-	// The next attempt skips a finished step of inbox.Once, and so would not publish its messages again.
-	case p.InOnce, publish.IsErrorReply(msg): // these messages must go out even if the attempt fails
+	case p.InOnce, publish.IsErrorReply(msg):
+		// These messages must go out even if the attempt fails. The next attempt skips a finished step of inbox.Once,
+		// and so would not publish its messages again. An error reply reports the failure itself.
 		return nil
-	case member.Open() && publish.IsNewRequest(msg, member.Call.Message):
+	case member.Open() && publish.IsNewRequest(msg, member.Call.Message): // the handler waits for the reply
 		m.Advice.Warn(advice.EarlyRequest, member.Call.Event.Consumer)
 
 		return nil
