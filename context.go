@@ -204,8 +204,7 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 func completeInTx(ctx context.Context, fn func(member *process.Member) error) error {
 	position := attempt.From(ctx)
 
-	outsideMiddleware := position.Attempt != nil && position.Call == nil
-	if !outsideMiddleware {
+	if position.Attempt == nil || position.Call != nil {
 		return fmt.Errorf("inbox: %w", errNoTx)
 	}
 
@@ -426,9 +425,9 @@ func (o onceCall) save(ctx context.Context, keeper *store.StepKeeper, result []b
 	// later attempt needs the result. If it rolls back, its locks are gone, and the result is saved then.
 	advice.SlowStep.Log(o.db.Settings.Logger, err, o.logFields())
 	o.member.AfterRollback(func() {
-		const unleased = true // the attempt may have outlived its lease by then
+		const mayLackLease = true // the attempt may have outlived its lease by then
 
-		o.logUnsaved(o.db.KeepStep(ctx, o.event, done, unleased))
+		o.logUnsaved(o.db.KeepStep(ctx, o.event, done, mayLackLease))
 	})
 }
 

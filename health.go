@@ -157,7 +157,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	}
 	c.State, c.Cause = stateOfProcesses(a, now)
 
-	if c.State != HealthOK && c.State != HealthUnknown {
+	lacksProcess := c.State != HealthOK && c.State != HealthUnknown
+	if lacksProcess {
 		c.judgeAbsence(now.Sub(a.Since.Time()), tolerance)
 	}
 
@@ -275,12 +276,10 @@ func (c *ConsumerHealth) judgeStalls(stalls []stall, tolerance time.Duration) {
 // judgePause shows a paused consumer as paused, unless it has a problem other than a backlog. pausedAt is zero if an
 // earlier version of the library has paused the consumer.
 func (c *ConsumerHealth) judgePause(pausedAt, now time.Time) {
-	hasProblem := c.For != 0
-
 	switch {
 	case c.State == HealthBehind: // the backlog keeps its cause, its duration and its alarm
 		c.State = HealthPaused
-	case !hasProblem:
+	case c.For == 0: // neither an absence nor a stall has set a state
 		c.State = HealthPaused
 		c.Cause = "an operator has paused it"
 
