@@ -2,8 +2,6 @@ package identity
 
 import "strings"
 
-// This file reads an event's id, source and type from a message's metadata, as the inbox does by default.
-
 // IDOf returns the id of a message with this metadata and UUID, as the inbox finds it by default. It skips unset values
 // (see [IsPlaceholder]), and may return "".
 func IDOf(metadata map[string]string, uuid string) string {

@@ -51,7 +51,8 @@ func isPlain(s string) bool {
 	return true
 }
 
-// ASCII returns s with a question mark in place of each character above '~'.
+// ASCII returns s with a question mark in place of each character above '~'. It is the fallback for a text that the
+// database's encoding may not be able to hold.
 func ASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r > '~' {

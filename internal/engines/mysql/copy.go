@@ -29,7 +29,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} ("key", step, result, made_at) VALUES `,
 		Row:   `(?, ?, ?, ` + timeArgument + `)`,
 	},
-	// Within an ordering key, the due message comes first, followed by the requeued messages.
+	// The columns seq and requeued are not copied, so the order of the rows has to carry the order of each ordering
+	// key: the due message comes first, followed by the requeued messages and then by the others.
 	operator.StoredMessages: {
 		Read: `SELECT p.key, p.queue, p.ordering_key, ` + micros("p.due_at") + `, p.attempts, ` +
 			micros("p.dead_at") + `, p.last_error,

@@ -89,8 +89,7 @@ func (Engine) LacksCode(err error) bool {
 	return !ok && store.PackageOf(err) == goSQLDriver
 }
 
-// errorNumber returns the number of a server's error, or 0. The driver has it in the field Number of its own type,
-// which is found by reflection, so that this package does not depend on the driver.
+// errorNumber returns the number of a server's error, or 0. The driver has it in the field Number of its error type.
 func errorNumber(err error) uint64 {
 	return store.FindCode(err, func(err error) uint64 {
 		n, _ := readNumber(err)
@@ -116,8 +115,8 @@ const (
 	flagAutocommit
 )
 
-// statusFlags returns the flags that the server sent after the last successful statement. It reads
-// go-sql-driver's connection by reflection, so that this package does not depend on the driver.
+// statusFlags returns the flags that the server sent after the last successful statement. known is false for another
+// driver, or if the flags cannot be read.
 func statusFlags(tx *store.Tx) (flags uint64, known bool) {
 	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so
 		if store.PackageOf(driverConn) == goSQLDriver {

@@ -18,7 +18,8 @@ import (
 //  1. The claim calls addGuard. The guard normally begins disengaged, because engaging it costs round trips. While
 //     every statement succeeds, the status flags in the server's answers show whether the transaction is open.
 //  2. Package session calls Admit before each statement of the handler, and Engage after a failed statement. Admit
-//     engages the guard if the statement could end the transaction.
+//     engages the guard if the statement could end the transaction. The session also calls Engage before statements
+//     that the inbox does not see.
 //  3. Engaging turns autocommit off until the end of the transaction. If the server ends the transaction after that,
 //     later statements begin a second transaction instead of committing.
 //  4. IsOpen detects such a second transaction. For a single event, it checks that the event's record still has the
@@ -64,6 +65,7 @@ func (g *guard) Admit(ctx context.Context, mayEndTx bool) error {
 	case hasEnded(g.tx), mayEndTx:
 		return g.Engage(ctx)
 	default:
+		// The guard stays disengaged, but Vitess must still be told to refuse a second shard.
 		const endAutocommit = false
 
 		return g.changeSession(ctx, endAutocommit)

@@ -44,7 +44,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	if e.HasOrderingKey() {
 		orderingKey := int64(e.UnlessHeld)
 		statement = claimOneUnlessHeld
-		args = append([]any{orderingKey, orderingKey}, args...)
+		args = append([]any{orderingKey, orderingKey}, args...) // for its two lookups
 	}
 
 	claimed, err := runClaim(ctx, tx, statement, args...)
@@ -91,7 +91,7 @@ func insertEvents(
 		rows := eventList(events)
 
 		err := tx.Run(ctx, insert, append(slices.Clone(args), rows)...)
-		if errorNumber(err) != duplicateKey {
+		if errorNumber(err) != duplicateKey { // either success, or an error that a retry would not avoid
 			for _, e := range events {
 				added[e.Key] = err == nil
 			}

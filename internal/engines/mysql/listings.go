@@ -45,7 +45,7 @@ func (Engine) Page(
 			`SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at <= `+timeArgument+` AND (p.dead_at < `+timeArgument+` OR p.seq < ?)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
-	default:
+	default: // operator.All
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT 0, 0, l.key FROM {ledger} AS l WHERE l.key > ? ORDER BY l.key LIMIT ?`,
 			after.Key[:], limit)
@@ -59,7 +59,7 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 		WHERE p.dead_at IS NULL AND p.seq < ? ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, before, limit)
 }
 
-// Entries returns what is on record about events.
+// Entries returns what is on record about events. It includes their stored messages if messages is set.
 func (Engine) Entries(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
 ) (entries []operator.Entry, err error) {

@@ -18,7 +18,8 @@ import (
 //     known events whose messages have to be stored again.
 //  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
 //     together with the columns owner and lease; a later fetch makes the token invalid.
-//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//  3. Finish deletes a message that is done, unless the handler's transaction has already done so with DeleteMessages.
+//     For any other message, Release schedules a retry or makes the message a dead letter.
 //
 // Three columns hold the state of a message:
 //
@@ -132,7 +133,8 @@ const storeMessages = `INSERT INTO {payloads}
 		start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
 	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
 
-// StoreProbeMessage stores one message in a queue of its own.
+// StoreProbeMessage stores one message in a queue of its own, for the probe that tests whether the database accepts
+// writes. The probe rolls the message back.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
 
@@ -226,6 +228,10 @@ var (
 		WHERE p.queue = ? AND p.due_at <= {now}
 			AND (p.due_at > ` + timeArgument + ` OR p.due_at = ` + timeArgument + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
+
+	// lockDue returns the attempts and the last error that leaseFetched is about to write. It has the seq twice: first
+	// as it is stored, and then as the bound for lookups by ordering key (see order.go), which is 0 for a requeued
+	// message. The last two columns are the due time, for the cursor, and the current time.
 	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
 			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
 			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
@@ -239,7 +245,8 @@ const (
 	// newAttempt is true if a fetch counts as an attempt. It does not count if it takes over a lease that expired
 	// before the last outage ended. The argument is the time since that outage.
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
-	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
+	// lastError notes in the last error that a lease has expired, if a fetch takes the lease over as a new attempt.
+	lastError = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
 		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
 	// leaseFetched sets attempts and last_error first: they read the old owner and due_at, and MySQL sets columns one
 	// after another.
@@ -322,7 +329,8 @@ const (
 	deletePublished = `DELETE o FROM {keys} STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON o.key = UNHEX(r.k)`
 )
 
-// Finish deletes messages and records their events as processed.
+// Finish deletes the messages whose tokens are still valid, records their events as processed, and returns their keys.
+// If such a key is in published, Finish also deletes the event's outputs.
 func (e Engine) Finish(
 	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
 ) (store.Keys, error) {
@@ -384,8 +392,9 @@ const (
 			WHEN ` + outcome + ` = 'returned' THEN LEAST({now}, COALESCE(l.received_at, {now})) END`
 )
 
-// WriteHistories writes history records to the end of stored messages. It skips a message whose row, with its other
-// columns, would no longer fit into a packet. It allows 16384 bytes for these columns.
+// WriteHistories updates the history of attempts at the end of each stored message: it keeps the first Keep bytes of
+// the message, and appends the new records. It skips a message whose row, with its other columns, would no longer fit
+// into a packet. It allows 16384 bytes for these columns.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`

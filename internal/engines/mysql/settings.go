@@ -7,8 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// withSetting changes the session while fn runs. The change counts as a leftover until it is undone, so the connection
-// is discarded if the session cannot be restored.
+// withSetting runs the statement set, then fn, and then the statement restore. Until restore has succeeded, the change
+// counts as a leftover (see [store.Leftovers]), so the connection is discarded if the session cannot be restored.
 func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
 	tx.Leftovers.Add(1)
 

@@ -10,11 +10,14 @@ import (
 )
 
 // Sharded is the engine for tables with the column shard_key. It has two kinds of transactions:
-//   - A pinned transaction is bound to one shard, and runs the statements of [Engine].
-//   - A routed transaction has one event, and runs the statements in this file. They name the shard key, so that vtgate
-//     can plan them and find the shard.
+//   - A pinned transaction is bound to one shard, and mostly runs the statements of [Engine]. The exceptions are Fetch,
+//     LatestKeys, LockOrder and KeepStep in this file.
+//   - A routed transaction has one event, and its statements name that event's shard key, so that vtgate, the proxy of
+//     Vitess, can plan them and find the shard. Most of these statements are in this file.
 //
-// vtgate is the proxy of Vitess. A method that both kinds of transactions call tests isRouted.
+// A method in this file tests isRouted if both kinds of transactions call it. Some methods of [Engine], such as Claim,
+// serve a routed transaction as they are: their statements name the shard key inside [[...]], and routedArgs supplies
+// it.
 type Sharded struct {
 	Engine
 

@@ -14,10 +14,12 @@ import (
 // Stats counts unfinished messages and dead letters by consumer. Its statement has three levels:
 //
 //  1. m reads three groups of messages in each queue: due; leased or waiting for a retry; dead or waiting for their
-//     turn. Each group stops just after the queue's share of the overall limit.
+//     turn. Each group stops just after the queue's share, which is limit divided among the queues, but at least
+//     leastOfQueue.
 //  2. c counts these messages by queue and state. Its column cut is true if a group has more messages than the share.
-//  3. The outer query adds the queues up by consumer. The consumer's name and the age come from the message that was
-//     stored first. A delayed message ages from the end of its delay.
+//  3. The outer query adds the queues up by consumer. It takes the consumer's name from the record of one message of
+//     each queue. The age is that of the first message that is neither dead nor delayed, or the time since the earliest
+//     end of a delay if that is longer.
 func (Engine) Stats(
 	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
 ) (counted []operator.ConsumerStats, err error) {

@@ -22,7 +22,8 @@ func (e Engine) IsBackendLost(err error) bool {
 	}
 }
 
-// Redact cuts an error where a tablet begins to quote the statement.
+// Redact keeps payloads out of logs. It cuts an error where a tablet, the process in front of a shard's MySQL server,
+// begins to quote the statement and its arguments.
 func (Engine) Redact(err error) error {
 	for _, mark := range []string{`: Sql: "`, ` during query: `} {
 		if text, _, found := strings.Cut(err.Error(), mark); found {

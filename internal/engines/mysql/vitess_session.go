@@ -12,7 +12,8 @@ import (
 //
 //  1. PrepareSession runs before the transaction begins. It refuses an unsafe setup, pins the session to a shard if
 //     necessary, and chooses the isolation level. It registers with tx.RestoreWith how to undo its changes.
-//  2. SetUpTx runs once the transaction has begun, and checks that vtgate has applied the level.
+//  2. SetUpTx runs once the transaction has begun. For the inbox's own transactions, it checks from time to time that
+//     vtgate applies the level.
 //
 // In both methods, limits is nil for a handler's transaction.
 
@@ -106,8 +107,8 @@ func (k *keyspace) prepareIsolation(
 // would reserve a connection for the session, and from then on every transaction on another shard would count as
 // spanning two shards.
 //
-// An unpinned SET needs the keyspace's first shard. While that shard is down, the session gets no setting, and its
-// connection is used only once.
+// An unpinned SET needs the keyspace's first shard. If that shard is down, avoidReservation accepts the risk of a
+// reservation, and has the connection closed after this transaction.
 func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 	var hasSettings sql.NullBool
 

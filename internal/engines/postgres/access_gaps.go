@@ -35,6 +35,7 @@ var commands = []tableCommands{
 
 // accessGaps finds the privileges and policies that the role lacks. It has three CTEs:
 //   - used has a row for each table and command, and says whether the command is required and whether it is granted.
+//     Its column code is the command's letter in pg_policy.
 //   - secured has the rows of used that row-level security applies to. Every command that is required or granted then
 //     needs a policy: without a policy, SELECT, UPDATE and DELETE succeed and find no rows.
 //   - policies has the policies that apply to the role and these commands.

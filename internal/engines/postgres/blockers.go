@@ -11,6 +11,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// This file finds out which connection waits for which, so that the inbox can notice a statement that waits for a
+// handler's own transaction; see [store.LockInspector]. The server identifies a connection by the id of its process,
+// the backend.
+
 var _ store.LockInspector = Engine{}
 
 // BackendID returns the process id.

@@ -26,7 +26,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
 		Row:   `(` + asKey + `, ?::text, ?::bytea, ` + asTime + `)`,
 	},
-	// Within an ordering key, the due message comes first, followed by the requeued messages.
+	// The columns seq and requeued are not copied, so the order of the rows has to carry the order of each ordering
+	// key: the due message comes first, followed by the requeued messages and then by the others.
 	operator.StoredMessages: {
 		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key,
 				(extract(epoch FROM due_at) * 1000000)::bigint, attempts,

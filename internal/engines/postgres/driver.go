@@ -81,9 +81,8 @@ func readStatus(tx *store.Tx) (status byte, err error) {
 // neither lib/pq nor pgx. The server sends that status with each answer. lib/pq checks the status in Commit, but pgx
 // does not: it takes a COMMIT outside of a transaction, which only causes a warning, for a success.
 //
-// It uses reflection, so that this package depends on no driver. lib/pq has the status in a field. pgx's connection has
-// methods that return types of its own. Their names must be constants here: with a variable name, the linker would keep
-// all exported methods of the whole program.
+// lib/pq has the status in a field. pgx's connection has methods that return types of its own. Their names must be
+// constants here: with a variable name, the linker would keep all exported methods of the whole program.
 func statusOf(driverConn any) func() byte {
 	v := reflect.ValueOf(driverConn)
 	if store.PackageOf(driverConn) == libPQ {
@@ -148,7 +147,7 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 }
 
 // sendWithSpare runs a statement and, in the same round trip, sets a savepoint for later use (see [store.SpareKeeper]).
-// It calls the public API of pgx v5 by reflection, so that this package depends on no driver:
+// It calls the public API of pgx v5 by reflection:
 //
 //	batch := new(pgx.Batch)
 //	batch.Queue(statement, args...)

@@ -9,18 +9,22 @@ import (
 )
 
 // This file converts tables of the legacy format; see [schema.Converter]. Conversion changes the tables. LegacyEvents
-// and ChangeKeys then give some events new keys, and FenceLegacyKeys stops old processes from writing the former keys.
+// and ChangeKeys then give some events new keys, and FenceLegacyKeys stops old processes from claiming keys with an
+// implausible time.
 //
-// The keys change for this reason: a key below 0x80 begins with a time in milliseconds. The current format accepts only
-// plausible times, from 2004 to 2109, whose keys begin with 0x01 to 0x03.
+// A key below 0x80 begins with a time in milliseconds. Such a key changes in two cases:
+//   - Its time is implausible. The current format accepts only times from 2004 to 2109, whose keys begin with 0x01 to
+//     0x03.
+//   - Its time was read from an id that is a number of 26 digits, and only looks like a ULID.
 
 var (
 	_ schema.Converter    = Engine{}
 	_ store.LegacyRecords = Engine{}
 )
 
-// Conversion changes the tables in place, and drops the indexes that migration 1 defines differently. A partitioned
-// ledger keeps its partition for untimed events, which is purged like the default partition.
+// Conversion returns the statements to run before and after the migrations. They change the tables in place, and drop
+// the indexes that migration 1 defines differently. A partitioned ledger keeps its partition for untimed events, which
+// is purged like the default partition.
 func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []string) {
 	side := func(suffix string) string { return t.Side(suffix).String() }
 
@@ -79,8 +83,8 @@ const (
 		AND key < '04000000-0000-0000-0000-000000000000')`
 )
 
-// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores. Either the
-// time is implausible, or the id is a number of 26 digits, which only looks like a ULID.
+// LegacyEvents returns the next events whose legacy keys contain a time that the current format ignores, because the
+// time is implausible or the id is a number.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
 	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger}
 		WHERE key > $1::uuid AND `+isTimedKey+`

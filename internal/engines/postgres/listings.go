@@ -43,7 +43,7 @@ func (Engine) Page(
 			`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`, int64(after.At), after.Seq, limit)
-	default:
+	default: // operator.All
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT 0, 0, key FROM {ledger} AS l WHERE key > $1::uuid ORDER BY l.key LIMIT $2`,
 			after.Key.String(), limit)
@@ -94,7 +94,7 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 		before, limit)
 }
 
-// Entries returns what is on record about events.
+// Entries returns what is on record about events. It includes their stored messages if messages is set.
 func (Engine) Entries(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
 ) (entries []operator.Entry, err error) {

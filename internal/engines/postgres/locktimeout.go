@@ -8,7 +8,8 @@ import (
 )
 
 // A batch holds the locks of several events, so it must not wait long for another transaction's locks. Its claim sets a
-// lock timeout (setLockTimeout), and RunDeferred runs the deferred triggers before the commit.
+// lock timeout (setLockTimeout). The user's SQL can suppress that timeout's error, so package batch measures how long
+// the user's code runs. RunDeferred lets it measure deferred triggers too.
 
 // setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It sets the
 // server's lock_timeout, and returns the new value. The claim has the wanted milliseconds in a CTE named requested; 0

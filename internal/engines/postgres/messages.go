@@ -19,7 +19,8 @@ import (
 //     known events whose messages have to be stored again.
 //  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
 //     together with the columns owner and lease; a later fetch makes the token invalid.
-//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//  3. Finish deletes a message that is done, unless the handler's transaction has already done so with DeleteMessages.
+//     For any other message, Release schedules a retry or makes the message a dead letter.
 //
 // Three columns hold the state of a message:
 //
@@ -111,7 +112,8 @@ const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 	ORDER BY m.n ON CONFLICT (key) DO NOTHING RETURNING seq)
 	SELECT COALESCE(max(seq), 0) FROM stored`
 
-// StoreProbeMessage stores one message in a queue of its own.
+// StoreProbeMessage stores one message in a queue of its own, for the probe that tests whether the database accepts
+// writes. The probe rolls the message back.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
 
@@ -261,7 +263,8 @@ func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lo
 	return store.Get[bool](ctx, tx, query, key.String())
 }
 
-// Finish deletes messages and records their events as processed.
+// Finish deletes the messages whose tokens are still valid, records their events as processed, and returns their keys.
+// If such a key is in published, Finish also deletes the event's outputs.
 func (Engine) Finish(
 	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
 ) (store.Keys, error) {
@@ -337,9 +340,10 @@ const release = `WITH known AS MATERIALIZED (
 	)
 	SELECT {keys} FROM released`
 
-// WriteHistories writes history records to the end of stored messages. It finds each message's arguments by the
-// position of its key. LEAST is needed because, before PostgreSQL 14, substring allocates the requested length for a
-// compressed value, however short the value is.
+// WriteHistories updates the history of attempts at the end of each stored message: it keeps the first Keep bytes of
+// the message, and appends the new records. It finds each message's arguments by the position of its key. LEAST is
+// needed because, before PostgreSQL 14, substring allocates the requested length for a compressed value, however short
+// the value is.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads}

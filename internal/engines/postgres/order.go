@@ -25,7 +25,8 @@ func (Engine) OrderingKeys(
 		keyList(keys))
 }
 
-// lockOrder includes the ledger's name in each lock, so that inboxes do not wait for each other.
+// lockOrder includes the ledger's name in each lock, so that inboxes do not wait for each other. Its result is only the
+// server's start time: the locks are taken inside count, and left(..., 0) discards the count.
 const lockOrder = `SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint::text
 		|| left(count(pg_advisory_xact_lock(hashtext('{schema}.{:ledger}'), l.lock))::text, 0)
 	FROM unnest($1::int[]) AS l (lock)`
@@ -55,8 +56,8 @@ func (Engine) MakeDue(
 	}, makeDue, orderingKeyList(keys, bounds)...)
 }
 
-// makeDue takes ordering keys and their bounds, and returns the keys with their new bounds. {bound} is the bound that a
-// message p yields. The statement has two parts:
+// makeDue takes ordering keys and their bounds, and returns the keys with their new bounds. The new bound, {bound}, is
+// the seq of the key's due message, or 0 if that message was requeued. The statement has two parts:
 //   - looked finds each key's active message, which is the message that is due or leased.
 //   - made_due handles the keys that have no active message and are not blocked. It makes the first requeued message
 //     due, or else the first message from the bound on.

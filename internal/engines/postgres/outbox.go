@@ -12,9 +12,11 @@ import (
 
 var _ store.OutboxDiagnostics = Engine{}
 
-// OutboxRisks finds watermill-sql tables that were restored from a cluster with higher transaction ids. A row that this
-// cluster has written is visible only if its transaction id is below the snapshot's xmax, so a healthy table never
-// matches.
+// OutboxRisks finds watermill-sql tables that were restored from a cluster with higher transaction ids. watermill-sql
+// tracks its position by transaction id, so it would skip all new messages.
+//
+// A row that this cluster has written is visible only if its transaction id is below the snapshot's xmax, so a healthy
+// table never matches.
 func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
 	type column struct{ table, name string } // the server has quoted the table
 

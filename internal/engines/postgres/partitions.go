@@ -10,9 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A partitioned ledger has one partition for each period. A key begins with its event's time, so a period is a range of
-// keys. The default partition has the events that belong to no period. This file describes the partitions; the files
-// partitions_*.go create and remove them. For placeholders such as {partition}, see fillPartitionSQL.
+// A partitioned ledger has one partition for each period. If an event has a time, its key begins with that time, so a
+// period is a range of keys. The default partition has the events without a time, and those whose period has no
+// partition. This file describes the partitions; the files partitions_*.go create and remove them. For placeholders
+// such as {partition}, see fillPartitionSQL.
 
 // Partitions lists the ledger's partitions, and keeps other sessions from dropping partitions until the transaction
 // ends.

@@ -35,7 +35,8 @@ var (
 
 // lockAgainstMaintenance keeps other sessions from altering, attaching or vacuuming tables. It never blocks consumers,
 // even while it waits. A later exclusive lock then waits only for consumers, so a short timeout suffices. PostgreSQL
-// cancels an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
+// cancels an autovacuum that is in the way, but only after deadlock_timeout, a second by default. So
+// lockAgainstMaintenance waits for up to a minute, and then restores the transaction's timeouts.
 func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) error {
 	var lockTimeout, statementTimeout string
 

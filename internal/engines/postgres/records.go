@@ -11,6 +11,10 @@ import (
 
 // This file reads the records of events, for example to find out why a claim has found an event on record. A
 // fingerprint is a checksum of the event's payload, and is 0 if it is unknown.
+//
+// Every statement here also returns isReplicated, which says whether commits wait for a standby (see replication.go).
+// The statements for several keys run after useIndexesOnce, and undo it with restorePlanner, which yields an empty
+// text.
 
 // These statements avoid EXISTS, with which the planner would keep a generic plan that locks all partitions.
 const (

@@ -7,6 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// A commit can be visible before a synchronous standby has it, and a failover would then lose it. These methods wait
+// for the standby, so that no message is acked while its commit could still be lost; see [store.Replicator].
+
 var _ store.Replicator = Engine{}
 
 // isReplicated is true if commits wait for a standby. Statements that find duplicates return it, which saves a round

@@ -13,7 +13,8 @@ import (
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
 // key), its last error, the number of bytes read, and whether the row has the text.
 
-// Search finds events by id. It allows a sequential scan, because the range of keys may cover most of the table.
+// Search finds the events whose id is any of ids, which are the spellings of one id. It allows a sequential scan,
+// because the range of keys may cover most of the table.
 func (Engine) Search(
 	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
 ) (found []identity.Key, err error) {

@@ -72,6 +72,7 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	return inserted, err
 }
 
+// hasPipeline reports whether the connection is pgx's own, without a wrapper, and has everything that execClaim needs.
 func hasPipeline(tx *store.Tx) (has bool) {
 	_ = tx.Raw(func(driverConn any) error { // if the connection is closed, the next statement says so
 		has = store.PackageOf(driverConn) == pgxStdlib && hasBatchAPI(driverConn) && statusOf(driverConn) != nil

@@ -27,15 +27,17 @@ func (Engine) Stats(
 }
 
 // stats counts the messages of each queue. It has three CTEs:
-//   - queues finds the queues with an index, one after another.
+//   - queues finds the queues one after another, by an index lookup each. It starts from a row of zeros, which is no
+//     queue.
 //   - share is each queue's share of the overall limit ($1), but at least $2. Joins, or counts without a limit, would
 //     read all messages.
 //   - counts counts four kinds of messages in each queue, each up to the share: due; leased or waiting for a retry;
-//     waiting for their turn; dead. The CASE in the last two conditions is that of the index idle.
+//     waiting for their turn; dead. The last two conditions repeat the CASE by which the index idle is defined, so that
+//     they can use this index.
 //
-// For each kind, counts also has the key of the message that was stored first, from which statsByConsumer gets the
-// consumer's name and the age. A delayed message ages from the end of its delay. The result is one row: the counts as
-// JSON, and these keys.
+// For each kind, counts also has the key of the first message that is not delayed, or of the first message if all are
+// delayed. From its record, statsByConsumer gets the consumer's name and the age. A delayed message ages from the end
+// of its delay. The result is one row: the counts as JSON, and these keys.
 var stats = `WITH RECURSIVE queues (queue) AS (
 		SELECT '00000000-0000-0000-0000-000000000000'::uuid
 		UNION ALL

@@ -11,7 +11,8 @@ import (
 
 // This file has the statements of the background work; see [store.Upkeep]. One process at a time leads that work, and
 // records the result of each duty (periodic task) in the upkeep table. Retention takes two steps: the ScanExpired
-// methods find events that were processed before a cutoff, and Purge deletes them.
+// methods find events that were processed before a cutoff, and Purge deletes them. For the removal of whole partitions,
+// see partitions_drop.go.
 
 // Clock returns the time at which the transaction began.
 func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {

@@ -34,7 +34,8 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
 		Row:   `(?, ?, ?, ? / 1000)`,
 	},
-	// Within an ordering key, the due message comes first, followed by the requeued messages.
+	// The columns seq and requeued are not copied, so the order of the rows has to carry the order of each ordering
+	// key: the due message comes first, followed by the requeued messages and then by the others.
 	operator.StoredMessages: {
 		Read: `SELECT key, queue, ordering_key, due_at * 1000, attempts, dead_at * 1000, last_error,
 				not_before * 1000, rejected, message

@@ -13,8 +13,8 @@ import (
 )
 
 // This file has what the engine knows about the two supported drivers. It needs two things from them: the code of an
-// error (resultCode), and a commit hook (refuseCommits). It finds both by reflection, so that this package depends on
-// neither driver. LacksCode and CheckDriver report a version of a driver that lacks them.
+// error (resultCode), and a commit hook (refuseCommits). It finds both at run time, mostly by reflection, so that this
+// package depends on neither driver. LacksCode and CheckDriver report a version of a driver that lacks them.
 
 const (
 	modernc = "modernc.org/sqlite"
@@ -133,7 +133,7 @@ func guardOf(driverConn any) *commitGuard {
 }
 
 // registerCommitHook sets https://www.sqlite.org/c3ref/commit_hook.html. Each driver has its own function type for the
-// hook.
+// hook. A result other than 0 turns the commit into a rollback.
 func registerCommitHook(driverConn any, mayCommit func() bool) {
 	register, ok := findCommitHook(driverConn)
 	if !ok { // see CheckDriver

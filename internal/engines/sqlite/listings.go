@@ -39,7 +39,7 @@ func (Engine) Page(
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT dead_at * 1000, seq, key FROM {payloads}
 			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
 			int64(after.At), after.Seq, limit)
-	default:
+	default: // operator.All
 		return store.Rows(ctx, tx, store.ScanPosition,
 			`SELECT 0, 0, key FROM {ledger} WHERE key > ?1 ORDER BY key LIMIT ?2`,
 			after.Key[:], limit)
@@ -57,7 +57,7 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 		ORDER BY seq DESC`, before, limit)
 }
 
-// Entries returns what is on record about events.
+// Entries returns what is on record about events. It includes their stored messages if messages is set.
 func (Engine) Entries(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
 ) (entries []operator.Entry, err error) {

@@ -20,7 +20,8 @@ import (
 //     known events whose messages have to be stored again.
 //  2. Fetch leases due messages to a worker, and Renew extends the leases. A lease's token is the message's key
 //     together with the columns owner and lease; a later fetch makes the token invalid.
-//  3. Finish deletes a message that is done. Otherwise Release schedules a retry, or makes the message a dead letter.
+//  3. Finish deletes a message that is done, unless the handler's transaction has already done so with DeleteMessages.
+//     For any other message, Release schedules a retry or makes the message a dead letter.
 //
 // Three columns hold the state of a message:
 //
@@ -92,7 +93,8 @@ const storeMessages = `INSERT INTO {payloads}
 		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
 	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
 
-// StoreProbeMessage stores one message in a queue of its own.
+// StoreProbeMessage stores one message in a queue of its own, for the probe that tests whether the database accepts
+// writes. The probe rolls the message back.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
 
@@ -170,7 +172,8 @@ const (
 	deletePublished = `DELETE FROM {outputs} WHERE key {in_list}`
 )
 
-// Finish deletes messages and records their events as processed.
+// Finish deletes the messages whose tokens are still valid, records their events as processed, and returns their keys.
+// If such a key is in published, Finish also deletes the event's outputs.
 func (Engine) Finish(
 	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
 ) (store.Keys, error) {
@@ -234,8 +237,8 @@ const (
 		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
 )
 
-// WriteHistories writes history records to the end of stored messages. It joins them in hexadecimal, because SQLite can
-// only concatenate text.
+// WriteHistories updates the history of attempts at the end of each stored message: it keeps the first Keep bytes of
+// the message, and appends the new records. It joins them in hexadecimal, because SQLite can only concatenate text.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
 		`UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))

@@ -29,7 +29,9 @@ type Match struct {
 func Find(metadata map[string]string, body []byte) Match {
 	headers := foldHeaders(metadata)
 
-	if id := metadata["event_id"]; !identity.IsPlaceholder(id) { // this spelling has precedence, as it has by default
+	// The exact spelling event_id comes first, as it does without this package. So it replaces other spellings, such as
+	// EventId, and findInHeaders recognises it by its name.
+	if id := metadata["event_id"]; !identity.IsPlaceholder(id) {
 		headers["eventid"] = header{"event_id", id}
 	}
 
