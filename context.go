@@ -204,6 +204,8 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 func completeInTx(ctx context.Context, fn func(member *process.Member) error) error {
 	position := attempt.From(ctx)
 
+	// Without an attempt, ctx belongs to no message of an inbox. With a call, ctx has had a transaction, which has
+	// ended or which WithoutTx hides, so a second transaction must not begin.
 	if position.Attempt == nil || position.Call != nil {
 		return fmt.Errorf("inbox: %w", errNoTx)
 	}
@@ -291,6 +293,8 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		fn = withRunningWatchdog(watchdog, fn)
 	}
 
+	// Later attempts skip fn, so a rollback would lose its messages and writes for good. With this context, its
+	// messages go out at once, and its writes through Inbox.DB cause a warning.
 	if once.inTx() {
 		ctx = attempt.EnterOnce(ctx)
 	}
@@ -330,7 +334,13 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 }
 
 // onceCall is one call of [Once]. The handler that makes the call has an open transaction, or a message from a
-// subscriber of the inbox, or both.
+// subscriber of the inbox, or both. Once takes these steps:
+//
+//  1. begin reads the results that earlier attempts have saved: with readBesideTx in a transaction, and otherwise with
+//     reserveAndRead.
+//  2. If the step has a saved result, Once returns it. Otherwise Once calls its function, unless the message is a
+//     duplicate.
+//  3. save commits the new result, separately from the handler's transaction.
 type onceCall struct {
 	step    string
 	db      *store.DB
@@ -388,7 +398,8 @@ func (o onceCall) begin(ctx context.Context) (saved []store.Step, duplicate bool
 
 // readBesideTx reads the saved results on a second connection, while the handler's transaction is open.
 func (o onceCall) readBesideTx(ctx context.Context) ([]store.Step, error) {
-	// Once must not call its function if the transaction has failed. Using the transaction for nothing reveals that.
+	// Once must not call its function if the transaction has failed. Use then returns an error, even for an empty
+	// function.
 	if err := o.member.Scope().Use(ctx, func() error { return nil }); err != nil {
 		return nil, err
 	}

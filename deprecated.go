@@ -377,7 +377,7 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 		return nil, a.countFailure(ctx, err)
 	}
 
-	if a.ib.deprecated.crashGuard {
+	if a.ib.deprecated.crashGuard { // the attempt was counted in advance, but the handler has not failed
 		if err := a.counter.Undo(ctx); err != nil {
 			advice.UncorrectedAttempts.Log(a.ib.logger, err, fieldsOf(a.event))
 		}
@@ -396,7 +396,8 @@ func (a countedAttempt) isHandlerFailure(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !a.ib.db.Outages.Excuses(ctx, err)
 }
 
-// countFailure returns nil if the message has become a dead letter, and otherwise the error that nacks it.
+// countFailure counts the attempt, unless [WithCrashGuard] has already counted it. It returns nil if the message has
+// become a dead letter, and otherwise the error that nacks it.
 func (a countedAttempt) countFailure(ctx context.Context, cause error) error {
 	attempts, err := a.counter.Add(ctx)
 	if err != nil {

@@ -141,12 +141,13 @@ const defaultTolerance time.Duration = 0
 //  4. judgePause: has an operator paused the consumer?
 //
 // For example, a consumer with a ready process is healthy after step 1. If its oldest stored event has waited for 12
-// minutes, step 3 makes it "behind", with an alarm. If it is also paused, step 4 makes it "paused", and the alarm
-// remains.
+// minutes and the tolerance is the default, step 3 makes it "behind", with an alarm. If it is also paused, step 4 makes
+// it "paused", and the alarm remains.
 func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tolerance time.Duration) ConsumerHealth {
 	obeyed, ignored := reactionsToPause(a)
 	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
 
+	// If no live process either obeys or ignores a pause, the way in which the consumer last ran decides CanPause.
 	c := ConsumerHealth{
 		Consumer:     name,
 		Ready:        len(a.Ready),
@@ -176,7 +177,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 }
 
 // reactionsToPause reports whether some live process of a consumer would obey a pause, and whether some would ignore
-// it. A process obeys if it has a subscription of the inbox, and ignores a pause under the middleware alone.
+// it. A process obeys if it has a subscription of the inbox, and ignores a pause under the middleware alone. A process
+// whose subscriptions have ended does neither.
 func reactionsToPause(a heartbeat.Availability) (obeyed, ignored bool) {
 	live := slices.Concat(a.Ready, a.Unready)
 
@@ -273,8 +275,8 @@ func (c *ConsumerHealth) judgeStalls(stalls []stall, tolerance time.Duration) {
 	}
 }
 
-// judgePause shows a paused consumer as paused, unless it has a problem other than a backlog. pausedAt is zero if an
-// earlier version of the library has paused the consumer.
+// judgePause shows a paused consumer as paused if it is healthy, unknown or behind. Any other state remains, including
+// idle and retired. pausedAt is zero if an earlier version of the library has paused the consumer.
 func (c *ConsumerHealth) judgePause(pausedAt, now time.Time) {
 	switch {
 	case c.State == HealthBehind: // the backlog keeps its cause, its duration and its alarm
@@ -397,13 +399,15 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 	return stalls
 }
 
-// lastingFailures returns a stall for each ready process whose failures began more than a minute before the consumer's
-// last failure, without a success in any process since. The stall remains when the failures stop, because the consumer
-// may only have lost its broker. Only a success ends it.
+// lastingFailures returns a stall for each ready process that has failed since the consumer's last success in any
+// process. The stall begins with the process's first failure, or with that success if it is later, and counts only if
+// the consumer has still failed more than a minute afterwards.
+//
+// The stall remains when the failures stop, because the consumer may only have lost its broker. A success ends it.
 func lastingFailures(a heartbeat.Availability, now time.Time) (stalls []stall) {
 	for _, r := range a.Ready {
 		oneEventFails := r.State.IsRetryingOneEvent() && !a.RetriesSeveralEvents()
-		if oneEventFails {
+		if oneEventFails { // that stored event shows as a backlog, or as a dead letter
 			continue
 		}
 

@@ -144,7 +144,8 @@ func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// sendAtOnce makes Publish pass on the replies of a handler that has no transaction.
+// sendAtOnce makes Publish pass on the replies of a handler that has no transaction. A nil list in the context tells
+// Publish so. r is nil for the handlers of [NewCommandProcessor], and the mark then has no effect.
 func (r *Replies) sendAtOnce(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		msg.SetContext(context.WithValue(msg.Context(), collectedKey{r}, (*[]*message.Message)(nil)))

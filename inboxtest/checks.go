@@ -120,6 +120,7 @@ func isSQLiteLocked(err error) bool {
 	return errors.As(err, &coded) && slices.Contains([]int{sqliteBusy, sqliteLocked}, coded.Code()&primaryCode)
 }
 
+// explainMissing ends the test. It is called when a run of the handler was committed without an effect.
 func (r *requirement) explainMissing(when string, run handlerRun) {
 	r.t.Helper()
 
@@ -165,17 +166,19 @@ func (r *requirement) checkIDs() {
 	}
 }
 
-// checkOutputs requires that a delivery returns the messages that the handler returned when it was committed. With
-// an outbox, no delivery may return any.
+// checkOutputs requires that a delivery returns the messages that the handler returned when it was committed.
+//
+// With inbox.WithOutbox, no delivery returns any message. The first checked delivery reveals that case: if it has
+// returned nothing, all later deliveries must return nothing too.
 func (r *requirement) checkOutputs(outputs []*message.Message) {
 	r.t.Helper()
 
-	if r.firstReturned == nil {
+	if r.firstReturned == nil { // this is the first check, because uuidsOf never returns nil
 		r.firstReturned = uuidsOf(outputs)
 	}
 
 	want := uuidsOf(r.outputs)
-	if len(r.firstReturned) == 0 { // the first checked delivery returned nothing, as with an outbox, so all must do so
+	if len(r.firstReturned) == 0 {
 		want = r.firstReturned
 	}
 

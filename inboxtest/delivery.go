@@ -56,7 +56,11 @@ func handlerFunc[H Handler](h H) message.HandlerFunc {
 }
 
 // consumer is a router with one handler behind the inbox. The handler gets its messages from source, and the messages
-// that it returns go to sink.
+// that it returns go to sink:
+//
+//	deliver → source → report → Inbox.Middleware → startHistory → handler
+//
+// A router tells its subscriber only of the ack or nack, so report passes the result back to deliver, see [trail].
 type consumer struct {
 	env    *Env
 	router *message.Router

@@ -12,15 +12,15 @@ import (
 // faults makes the inbox's connections fail according to a plan, and records what the handler does on them. One
 // delivery of [RequireOnce] goes through these steps:
 //
-//  1. The test calls arm with a plan, for example "fail the second statement, and refuse the commit".
-//  2. Just before the handler runs, the test sends the fake statement startOfHandler through the handler's transaction.
-//     The connection that gets it calls enter, and is the working connection from then on.
+//  1. RequireOnce calls arm with a plan, for example "fail the second statement, and refuse the commit".
+//  2. Just before the handler runs, RequireOnce sends the fake statement startOfHandler through the handler's
+//     transaction. The connection that gets it calls enter, and is the working connection from then on.
 //  3. Every connection calls onExecution or onStatement for each statement. The statements of the working connection
 //     are counted, and the planned statement fails.
-//  4. When the handler has ended, the test calls leave.
+//  4. When the handler has ended, RequireOnce calls leave.
 //  5. The inbox commits, and onCommit returns the planned error. Before a refused commit is rolled back, inspect lets
-//     the test read the effect inside the transaction.
-//  6. The test reads what the handler did from latestRun.
+//     RequireOnce read the effect inside the transaction.
+//  6. RequireOnce reads what the handler did from latestRun.
 type faults struct {
 	mu      sync.Mutex
 	plan    plan

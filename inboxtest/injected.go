@@ -5,10 +5,13 @@ import (
 )
 
 var (
+	// errInjected is the error of a statement, a commit, a handler or a publisher that [RequireOnce] makes fail.
 	errInjected = errors.New("inboxtest: injected failure")
+	// errPanicked stands for the error of a handler that has not returned.
 	errPanicked = errors.New("the handler panicked")
 )
 
+// errAnswerLost is injected after a commit that has taken effect, as if the connection had broken before the answer.
 var errAnswerLost = errors.New("inboxtest: the commit succeeded but its response was lost")
 
 // conflict is an error that every dialect retries: PostgreSQL sees a serialization failure in its SQLState, SQLite a

@@ -76,7 +76,8 @@ type requirement struct {
 	firstReturned []string           // the UUIDs that a delivery returned first
 }
 
-// run calls the handler, and then makes something go wrong.
+// run is the function that the inbox calls. It calls the user's handler, with a cancelled context if cancelContext is
+// set, and records the result. If the handler succeeds and afterWork is set, afterWork then fails the attempt.
 func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 	r.runs++
 
@@ -127,7 +128,7 @@ func (r *requirement) failAfterWork() {
 }
 
 // failStatements fails the handler's first statement in one delivery, its second statement in the next, and so on until
-// a delivery has no such statement. A last delivery runs the handler with a cancelled context.
+// a delivery has no such statement, or up to maxFaults. A last delivery runs the handler with a cancelled context.
 func (r *requirement) failStatements() {
 	r.t.Helper()
 
@@ -142,8 +143,9 @@ func (r *requirement) failStatements() {
 		}
 	}
 
-	// The last delivery had no statement left to fail. If its effect was not 1, the handler goes wrong even without a
-	// fault, and the cancelled context must not get the blame. checkEffect explains it after the first commit.
+	// deliverFailing accepts an effect other than 1 only if no statement has failed. The handler then goes wrong even
+	// without a fault, and the cancelled context must not get the blame. checkEffect explains the mistake after the
+	// first commit.
 	if effect == 1 {
 		r.cancelContext = true
 		r.deliverFailing(noStatement)

@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
+// scope is the instrumentation scope: the name under which OpenTelemetry reports this package's spans and metrics.
 const scope = "github.com/watermill-inbox/inbox/otelinbox"
 
 // Telemetry traces and measures one inbox. It is safe for concurrent use.
@@ -34,4 +35,5 @@ func New(opts ...Option) (*Telemetry, error) {
 	return t, nil
 }
 
+// validUTF8 makes a name or an id fit for an attribute, whose strings must be valid UTF-8.
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// borrowedRows are the rows of a query. They return the connection after the last row, after an error, or in Close.
 type borrowedRows struct {
 	pgx.Rows
 
@@ -41,7 +42,8 @@ func (r borrowedRows) Close() {
 	r.release()
 }
 
-// borrowedResults are the results of a batch, whose statements may still be waiting when SendBatch has returned.
+// borrowedResults are the results of a batch. The batch's statements may still be waiting for the handler's locks when
+// SendBatch has returned, so each call that reads a result is watched too.
 type borrowedResults struct {
 	pgx.BatchResults
 
@@ -76,6 +78,7 @@ func (r *borrowedResults) Close() error {
 	return r.watch(r.BatchResults.Close)
 }
 
+// borrowedTx is a real transaction that a handler's goroutine has begun, see [Pool.beginReal].
 type borrowedTx struct {
 	pgx.Tx
 

@@ -6,7 +6,8 @@ package pgxinbox
 //
 // Each statement of [watched] takes three steps:
 //
-//  1. borrow takes a connection, and fails if the pool stays exhausted. The result is a loan.
+//  1. borrow takes a connection, and fails if the pool stays exhausted. The result is a loan. In a real transaction,
+//     the loan is that transaction's connection, and releasing it does nothing.
 //  2. loan.watch sends the statement, and cancels it if it waits for the handler's locks.
 //  3. loan.release returns the connection. Rows and the results of a batch do that when they are closed.
 

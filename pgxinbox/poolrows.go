@@ -21,8 +21,8 @@ import (
 //   - Buffered: source is nil, and Next takes the remaining rows from memory. The rows get here when they end, or when
 //     the scope calls Buffer because another statement needs the connection.
 //
-// In both states, a row moves from source to buffered, and from there to current, which Scan and Values decode. The
-// user's code calls the methods of [pgx.Rows], and the scope calls Buffer, ReadAhead and Discard.
+// Every row moves from source to buffered, even while streaming, and from there to current, which Scan and Values
+// decode. The user's code calls the methods of [pgx.Rows], and the scope calls Buffer, ReadAhead and Discard.
 type poolRows struct {
 	scope  *bridge.Scope // serialises the use of the transaction's connection
 	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
@@ -154,7 +154,8 @@ func (*poolRows) Conn() *pgx.Conn                                { return nil }
 // Buffer implements [bridge.Result].
 func (r *poolRows) Buffer() error { return r.onSource(r.fetchAll) }
 
-// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
+// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended. The inbox calls it
+// to free the connection for its own use, such as a ping that keeps the transaction alive.
 func (r *poolRows) ReadAhead(limit int) (done bool, err error) {
 	err = r.onSource(func() error { return r.fetchUpTo(limit) })
 

@@ -9,12 +9,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// statements routes the statements of a [Pool] and of its transactions. A statement goes one of three ways:
+// statements routes the statements of a [Pool] and of its transactions. A statement of the Pool goes one of three ways:
 //
 //   - With a handler's context, it runs in the handler's transaction. A [bridge.Scope] gives it the connection.
-//   - If a handler's goroutine sends it without that context, it runs on outside, wrapped in [watched], which keeps it
-//     from waiting for its own handler.
-//   - Any other statement runs directly on outside.
+//   - If a handler's goroutine sends it without that context, it runs on the pgx pool, wrapped in [watched], which
+//     keeps it from waiting for its own handler.
+//   - Any other statement runs directly on the pgx pool.
+//
+// A statement of a [poolTx] stays in that savepoint or real transaction, whatever its context is. However, a real
+// transaction refuses a handler's context unless it was begun with inbox.WithoutTx, because it commits separately.
 type statements struct {
 	router  bridge.Router
 	outside querier // the pgx pool, or a real transaction on it

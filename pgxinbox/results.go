@@ -1,12 +1,16 @@
 package pgxinbox
 
+// This file has the results of the statements of TxFromContext's transaction. pgx reads them from the connection after
+// the statement has returned, when the inbox may already be rolling back. So each read goes through scope.withConn,
+// which excludes a concurrent rollback, and fails once the transaction has ended.
+
 import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// rows wraps a query's rows, so that every use of the connection goes through scope.withConn. That includes Scan and
-// Values: after an error, pgx closes the rows, which reads the remaining rows from the connection.
+// rows wraps a query's rows. Even Scan and Values may use the connection: after an error, pgx closes the rows, which
+// reads the remaining rows from the connection.
 type rows struct {
 	pgx.Rows
 
@@ -14,7 +18,7 @@ type rows struct {
 	err   error // the first error that kept a call from using the connection
 }
 
-// do calls fn within scope.withConn. If fn could not be called, do also keeps the reason for Err.
+// do calls fn within scope.withConn. If fn could not be called, do also keeps that error, so that Err returns it.
 func (r *rows) do(fn func() error) error {
 	called := false
 
@@ -68,7 +72,7 @@ func (r *row) Scan(dest ...any) error {
 	return r.scope.withConn(func(*pgx.Conn) error { return r.Row.Scan(dest...) })
 }
 
-// results wraps a batch's results, so that every read goes through scope.withConn.
+// results wraps a batch's results.
 type results struct {
 	pgx.BatchResults
 

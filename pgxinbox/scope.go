@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// scope is where statements run: in the handler's transaction, or in a savepoint of it.
+// scope is where the statements of [TxFromContext] run: in the handler's transaction, or in a savepoint of it. A [Pool]
+// uses a bridge.Scope instead.
 type scope struct {
 	ctx   context.Context // the handler's context, which carries the transaction
 	ended bool            // whether this savepoint has ended
