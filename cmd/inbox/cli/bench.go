@@ -97,8 +97,8 @@ type contestant struct {
 	do   func(ctx context.Context) error
 }
 
-// newContestants returns the three kinds of transaction, whose work is one INSERT into the table effects. The first is
-// the baseline for the ratios.
+// newContestants returns the three kinds of transaction. The first two insert one row into the table effects, and the
+// third skips that INSERT as a duplicate. The first is the baseline for the ratios.
 func newContestants(db *sql.DB, ib *inbox.Inbox, effects string) []contestant {
 	insert := `INSERT INTO ` + effects + ` (id) VALUES ('x')`
 	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -107,7 +107,7 @@ func newContestants(db *sql.DB, ib *inbox.Inbox, effects string) []contestant {
 
 		return nil, err
 	})
-	known := uuid.Must(uuid.NewV7()).String()
+	known := uuid.Must(uuid.NewV7()).String() // every delivery of this id but the first is a duplicate
 
 	return []contestant{
 		{"without an inbox", func(ctx context.Context) error { return insertWithoutInbox(ctx, db, insert) }},

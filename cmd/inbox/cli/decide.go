@@ -18,13 +18,13 @@ import (
 //   - By name, which is a key or an event id. requireEvents looks the names up, and decideEvents changes the events.
 //   - By filters or --all. decideMatching counts the matches, and changes them in batches.
 //
-// Both ways end in apply. decisionCommand joins these steps for requeue, discard and cancel. The commands retry and
-// erase differ in details, and have their own files.
+// Both ways end in apply. decisionCommand joins these steps for requeue, discard and cancel. Two commands have their
+// own files: erase takes only names, and retry looks up and requeues named events itself.
 type decision struct {
 	verb, done string // the command and its past participle, such as "requeue" and "requeued"
 	noun       string // what the output calls a matching event, such as "dead letter"
 
-	state inbox.State          // the state of the events that the decision applies to
+	state inbox.State          // the state of the events that the decision applies to; "" for any state
 	kind  inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
 	hint  string               // advice that is appended when events were not changed
 

@@ -60,7 +60,9 @@ func (r *idReader) readObject(objects *json.Decoder) error {
 		case column < 0:
 			return fmt.Errorf("the id is empty or not among the fields %q "+
 				"(inbox import takes --column, and --where to select the finished events)", names)
-		case r.header != nil && r.selects != nil: // an omitted field may mean that the event is unfinished
+		// Only inbox import sets selects. It needs the same fields in every object, because an omitted field may mean
+		// that the event is unfinished.
+		case r.header != nil && r.selects != nil:
 			return fmt.Errorf("it has the fields %q, but the first object has %q", names, r.header)
 		}
 

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// queryIDs runs the SQL of inbox import --query in a read-only transaction, and calls add with the id in each row.
+// queryIDs runs the SQL of inbox import --query, and calls add with the id in each row. It asks for a read-only
+// transaction, and always rolls that transaction back.
 func queryIDs(ctx context.Context, db *sql.DB, query string, add func(id string) error) error {
 	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 	if err != nil {

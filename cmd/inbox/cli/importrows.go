@@ -16,8 +16,8 @@ import (
 //
 // Any column besides the ids may mark such rows, so a file with other columns is refused until the operator decides:
 // --where selects rows, --ignore names columns that do not matter, and --column accepts all rows. For example, a file
-// with the columns event_id and status needs --where status=done, --ignore status or --column event_id. Only a
-// timestamp such as processed_at needs no decision, see isPlainTime.
+// with the columns event_id and status needs --where status=done, --ignore status or --column event_id. A timestamp
+// such as processed_at needs no decision, see isPlainTime.
 type rowFilter struct {
 	// These fields are the flags of the same names.
 	column        string
@@ -30,7 +30,8 @@ type rowFilter struct {
 	unnamed []string // the other columns that no flag names
 }
 
-// selects reports whether to import a row.
+// selects reports whether to import a row: the row must meet every condition of --where, and pass checkOtherColumns.
+// idIndex is the index of the column with the ids.
 func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool, error) {
 	cells = append(cells, make([]string, max(0, len(header)-len(cells)))...) // pad a short row
 
@@ -62,6 +63,7 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 	return err == nil, err
 }
 
+// skip notes a row that --where has left out. value is the row's cell, and wanted is the value in the condition.
 func (f *rowFilter) skip(value, wanted string) {
 	const shown = 5
 
@@ -102,7 +104,7 @@ func (f *rowFilter) checkOtherColumns(header []string, idIndex int, tested []int
 		ignored := slices.ContainsFunc(f.ignore, func(other string) bool { return sameName(other, label) })
 
 		switch {
-		// A column needs no decision if a flag covers it, if it holds the ids, or if it is unnamed and empty.
+		// A column needs no decision if a flag covers it, if it holds the ids, or if it has no name and no value.
 		case ignored || slices.Contains(tested, i) || i == idIndex || (name == "" && cells[i] == ""):
 		case !operatorHasDecided && !isPlainTime(name, cells[i]):
 			undecided = append(undecided, label)

@@ -42,11 +42,12 @@ func (a *app) lookUpNames(
 	return events, missing, nil
 }
 
-// findCandidates returns the events that each name may refer to, which may include events outside the scope. An event
-// id has no index of its own, so findCandidates takes the first of three ways that applies:
+// findCandidates returns the events that each name may refer to, which may include events outside the scope. The table
+// is indexed by key, not by event id, so each name takes the first of three ways that applies:
 //
-//  1. The name is a key, or gives a key together with --consumer and --source, and that key is on record.
-//  2. The name is looked up as an event id, with one query for each name.
+//  1. The name is a key, or gives a key together with --consumer and --source. If that key is on record, its event is
+//     the candidate.
+//  2. The name is an id that contains a time, or the scope has all states. The name then gets its own query.
 //  3. All remaining names share one pass over the events in the scope's states, see addFromListings.
 func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []string) (map[string][]inbox.Entry, error) {
 	candidates := make(map[string][]inbox.Entry)
@@ -136,7 +137,8 @@ func parseKey(text string) (inbox.Key, bool) {
 func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
 
 // hasID reports whether an entry that was read with Filter.Brief has this id. Such an entry has only the printable form
-// of its id, which differs from an id that is long or unprintable. hasID recognises such an id by computing its key.
+// of its id. That form differs from a long or unprintable id, and several long ids can share it, so hasID recognises
+// such an id by computing its key.
 func hasID(e inbox.Entry, id string) bool {
 	named := e.Event
 	named.ID = id

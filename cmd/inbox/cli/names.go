@@ -45,8 +45,8 @@ func (a *app) readNames(args []string) (names []string, err error) {
 	return names, nil
 }
 
-// splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part
-// of an id.
+// splitNames returns the names in an argument. Each line is one name, because spaces and commas may be part of an event
+// id. Only a line that consists entirely of UUIDs, the form of a key, is split further.
 func splitNames(arg string) (names []string) {
 	for line := range strings.FieldsFuncSeq(trimLineEnd(arg), func(r rune) bool { return r == '\r' || r == '\n' }) {
 		words := strings.FieldsFunc(line, func(r rune) bool {

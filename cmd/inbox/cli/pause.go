@@ -58,6 +58,7 @@ A consumer that runs under the middleware alone cannot be paused.`,
 // checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be
 // paused before its first start.
 func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer string, stats inbox.Stats) error {
+	// A consumer in stats has unfinished events or dead letters, so its name is right.
 	if slices.ContainsFunc(stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == consumer }) {
 		return nil
 	}

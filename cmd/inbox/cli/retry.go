@@ -48,6 +48,7 @@ message runs at once.
 				return a.decideMatching(c.Context(), ib, retried, &f, noLimit, confirmed)
 			}
 
+			// Filters select only waiting events, but a name may also refer to a delayed message or a dead letter.
 			f.states = []inbox.State{inbox.StateUnprocessed, inbox.StateDead}
 
 			events, missing, err := a.lookUpNames(c.Context(), ib, f.scope, names)

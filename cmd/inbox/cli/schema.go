@@ -9,6 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
+// schema builds a command with three kinds of output: migration files for --format, only the VSchema for --vschema, and
+// otherwise the SQL. A VSchema is the configuration that tells Vitess how to shard tables. Its vindex is the function
+// that maps a row's shard key to a shard.
 func (a *app) schema() *cobra.Command {
 	var (
 		dialect, format, dir, vindex string

@@ -61,6 +61,8 @@ three seconds, or completely with --scan.`,
 				return err
 			}
 
+			// The heartbeats may know of attempts that have left no record. If the search has ended without a match,
+			// their reports become part of the negative answer. After a match or a timeout, they are printed as notes.
 			reports := describeUnrecorded(c.Context(), ib, ev, entries)
 			if !timedOut && len(entries) == 0 {
 				return answerNo("%s", notFound(args[0], flags, scan, reports))

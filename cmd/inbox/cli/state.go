@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// describeState returns an event's state for a reader, with what that state alone would hide.
+// describeState returns an event's state in words. It adds the facts that the state's name does not tell, as in
+// "processed, its messages wait to be published" or "discarded, not handled".
 func describeState(e inbox.Entry) string {
 	poisonCopy := describePoisonCopy(e.Event)
 
@@ -53,6 +54,7 @@ func describePoisonCopy(ev inbox.Event) string {
 	return "copy of dead letter " + key
 }
 
+// describeBlockage returns what a dead letter blocks, as the words that follow "blocks".
 func describeBlockage(e inbox.Entry) string {
 	behind := plural(e.Behind, "message")
 	if e.Behind == inbox.MaxBehind {

@@ -76,8 +76,8 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	return c
 }
 
-// checkFailConditions gives a negative answer for --fail-if-stale, which sets failOnAlarm, and for --fail-if-dead. dead
-// is the number of dead letters from which the check fails, or 0 for no such check.
+// checkFailConditions gives a negative answer if a check for cron jobs and probes fails. With failOnAlarm, which
+// --fail-if-stale sets, any alarm fails the check. If dead is positive, that many dead letters or more fail it too.
 func checkFailConditions(health inbox.Health, failOnAlarm bool, dead int64) error {
 	if found := alarms(health); failOnAlarm && len(found) > 0 {
 		return answerNo("%s", found[0])

@@ -66,6 +66,7 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 				c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
 		}
 
+		// The last two cells have no heading, so formatTable prints them below the row.
 		rows = append(rows, []string{
 			c.Consumer, string(c.State), durationOrDash(c.For), strconv.Itoa(c.Ready),
 			fmt.Sprint(n.Succeeded), fmt.Sprint(n.Failed), fmt.Sprint(n.Duplicates), c.Cause, mark,
@@ -166,6 +167,7 @@ func processRow(p inbox.Process) []string {
 
 	names := convertAll(p.Consumers, func(c inbox.ProcessConsumer) string { return c.Consumer })
 
+	// The last two cells have no heading, so formatTable prints them below the row.
 	return []string{
 		p.Host, strconv.Itoa(p.PID), state, formatDuration(p.Silence) + " ago", ago(p.StartedAt),
 		strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),

@@ -24,6 +24,8 @@ func suggest(name string, known []string) (question string) {
 
 // editDistance returns the Levenshtein distance.
 func editDistance(a, b []rune) int {
+	// row[j] is the distance between the part of a that has been read and the first j runes of b. diagonal keeps the
+	// value that row[j] had before the current rune of a.
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

@@ -15,7 +15,7 @@ import (
 // rowsPerTable is how many rows a long listing collects before it prints them as a table.
 const rowsPerTable = 200
 
-// printList prints entries with their states.
+// printList prints entries with their states, and each last error below its row.
 func (a *app) printList(entries []inbox.Entry) error {
 	return a.printEntryTable("KEY CONSUMER RECEIVED STATE", entries, func(e inbox.Entry) []string {
 		return []string{e.Key.String(), e.Event.Consumer, ago(e.ReceivedAt), shortState(e), e.LastError}
