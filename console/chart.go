@@ -81,6 +81,8 @@ func newBarChart(stack ...series) *chart {
 		for j, s := range stack {
 			if n := s.Values[i]; n > 0 {
 				height := c.heightOf(n)
+				// The path moves to the lower left corner of the bar, draws up, right and down, and closes the shape.
+				// In SVG, y grows downwards.
 				fmt.Fprintf(&paths[j], "M%d %.1fv-%.1fh%dv%.1fz",
 					i*columnWidth+1, chartHeight-base, height, barWidth, height)
 

@@ -53,7 +53,8 @@ type console struct {
 }
 
 // pages maps the last element of a path to its page. Links between pages are relative, so the console need not know
-// where it is mounted. read returns the data for the page's template, which has the page's name.
+// where it is mounted. read returns the data for the page's template, such as dead.html for "dead"; the template for ""
+// is consumers.html.
 var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)

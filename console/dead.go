@@ -13,7 +13,7 @@ import (
 )
 
 // maxRead is how many dead letters a page reads, the newest first. That takes 30 ms, whatever the table's size. Older
-// dead letters are on the next page.
+// dead letters are on the next page. The same limit applies to the lists of blocked keys and of a consumer's retries.
 const maxRead = 1000
 
 // maxListed is how many events a page lists.

@@ -20,10 +20,10 @@ import (
 //	key                   one event
 //	group, since, count   a group of dead letters, see keysOfGroup; only to requeue or discard
 //
-// A page can be outdated by the time that the user submits its form. A form for dead letters therefore also has the
-// field "until", the latest DeadAt that the page has shown. For example, a page shows a dead letter of 10:00. Someone
-// else requeues the event, and it fails again at 10:05. The form still says 10:00, so it does not discard the event,
-// whose new error the user has not seen.
+// A page can be outdated by the time that the user submits its form. A form that requeues or discards dead letters
+// therefore also has the field "until", the latest DeadAt that the page has shown. For example, a page shows a dead
+// letter of 10:00. Someone else requeues the event, and it fails again at 10:05. The form still says 10:00, so it does
+// not discard the event, whose new error the user has not seen.
 type decision func(c *console, r *http.Request, keys ...inbox.Key) (int64, error)
 
 func requeue(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {

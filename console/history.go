@@ -66,7 +66,8 @@ func (e eventDetails) Timeline() (items []historyItem) {
 		items = append(items, historyItem{HistoryRecord: r, Repeated: repeated})
 	}
 
-	// Edits outlive the history, and name their authors. An edit by an earlier version is only in the history.
+	// Edits outlive the history, and name their authors. So each edit replaces its history record or, if that record is
+	// gone, is inserted by its time. An edit by an earlier version is only in the history.
 	for _, edit := range e.Edits {
 		item := historyItem{
 			HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited},
