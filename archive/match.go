@@ -21,8 +21,8 @@ import (
 //	timed     6 bytes of the event's time, and the first 10 bytes of the event's hash
 //	untimed   the first 16 bytes of the event's hash, with the top bit set
 //
-// The hash covers the consumer, the source and the id. A timed key thus tells which objects can have its row, and both
-// forms of an event's key share 10 bytes of the hash, apart from that bit.
+// The time in a timed key tells which objects can have its row. The hash covers the consumer, the source and the id, so
+// both forms of an event's key share 10 bytes of it, apart from that top bit.
 type matcher struct {
 	Query
 
@@ -86,7 +86,8 @@ func (m *matcher) prepareKeys() {
 	}
 }
 
-// prepareEvent computes both forms of the key of the event that the query names.
+// prepareEvent computes the key of the event that the query names, once without an event time and once with one. If the
+// id itself contains a time, m.untimed and m.timed are the same timed key.
 func (m *matcher) prepareEvent() {
 	ev := inbox.Event{Consumer: m.Consumer, Source: m.Source, ID: m.ID}
 	m.isEvent = true

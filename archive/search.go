@@ -44,7 +44,7 @@ func (a *Archive) Search(ctx context.Context, q Query) iter.Seq2[inbox.Entry, er
 }
 
 // search is a running search. searchFolder walks the folders, and calls searchObject for each object that can have a
-// match. These methods return false when the search is over, because the caller has left its loop or ctx has ended.
+// match. searchFolder returns false when the search is over, because the caller has left its loop or ctx has ended.
 type search struct {
 	*matcher
 
@@ -129,7 +129,8 @@ func (s *search) list(ctx context.Context, f folder) (objects []object, folders 
 	return objects, folders, nil
 }
 
-// searchObject returns the rows of an object to the caller, and reports whether the caller wants more.
+// searchObject returns the rows of an object to the caller, and reports whether the caller wants more. After an error,
+// more has no meaning: searchFolder then asks the caller with yieldError.
 func (s *search) searchObject(ctx context.Context, o object) (more bool, err error) {
 	r, err := s.bucket.NewReader(ctx, o.key, nil)
 	if gcerrors.Code(err) == gcerrors.NotFound { // it was deleted after it was listed
