@@ -150,6 +150,15 @@ func (g *gate) passed() bool {
 	return len(g.conns) > 0
 }
 
+// sendAsClient writes to the server on the latest connection.
+func (g *gate) sendAsClient(data string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	_, err := io.WriteString(g.conns[len(g.conns)-1], data)
+	require.OK(g, err)
+}
+
 // set closes or opens the gate. Closing it breaks all connections.
 func (g *gate) set(shut bool) {
 	g.mu.Lock()

@@ -160,6 +160,35 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		unblock()
 		requireInOrderApartFromRepeats(t, messages, all)
 	})
+
+	t.Run("a new subscription while the old subscription still unmarshals a message", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		g := newGate(t, r.addr[len("nats://"):])
+		unmarshaling, began := context.WithCancel(t.Context())
+		blocked, unblock := context.WithCancel(t.Context())
+		config := natsConfig("nats://" + g.addr())
+		config.Unmarshaler = slowUnmarshaler{all[0]: func() {
+			began()
+			<-blocked.Done()
+			time.Sleep(time.Second) // several lookups of the consumer
+		}}
+
+		defer unblock()
+
+		_, messages := r.subscribeInOrder(t, config)
+
+		r.publish(all[0])
+		require.Await(t, "the first message", unmarshaling.Done())
+
+		// The server drops the client's second subscription, which is for the consumer; the first is for replies.
+		g.sendAsClient("UNSUB 2\r\n")
+		r.publish(all[1:]...)
+		require.Eventually(t, "the client has subscribed again", func() bool { return r.consumer(t).NumPending == 0 })
+		unblock()
+		requireInOrder(t, messages, all)
+	})
 }
 
 // The server repeats a message of which it has heard nothing within AckWait. The preset drops the repeat only while the
