@@ -283,6 +283,32 @@ func TestMiddleware(t *testing.T) {
 		require.Equal(t, "published", len(s.invoices()), 0)
 	}))
 
+	testdb.ForEachDialect(t, "keeps the other parts of a message if RecordErrors skips one part", pollingOften(func(t *testing.T, db *testdb.DB) {
+		handlePart := inbox.RecordErrors(func(part *message.Message) ([]*message.Message, error) {
+			if part.UUID == "second" {
+				return nil, inbox.ErrSkip
+			}
+
+			tx, _ := inbox.TxFromContext(part.Context())
+
+			return nil, insertEffect(db, tx, part.UUID)
+		})
+
+		s := serve(t, db.New(t), func(_ int, msg *message.Message) ([]*message.Message, error) {
+			for _, name := range []string{"first", "second", "third"} {
+				if _, err := handlePart(message.NewMessageWithContext(msg.Context(), name, nil)); err != nil {
+					return nil, err
+				}
+			}
+
+			return nil, nil
+		}, 0)
+
+		s.store(t, "e1")
+		awaitFinished(t, db, "e1")
+		db.RequireOnce(t, "first", "third")
+	}))
+
 	// watermill 568, 669
 	testdb.ForEachDialect(t, "lets the handler finish and commit when the router closes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
