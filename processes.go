@@ -36,8 +36,8 @@ type Process struct {
 	// "(other consumers)".
 	Consumers []ProcessConsumer
 	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are
-	// still not on record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the
-	// longest-failing event.
+	// still not on record: up to 5 per consumer, and 20 in all. Events with [FailingEvent].Expected come first,
+	// beginning with the longest-failing event.
 	Failing []FailingEvent
 }
 
@@ -86,8 +86,8 @@ type ProcessConsumer struct {
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
 	// Running is the number of attempts in progress. LongestAttempt is the duration of the longest so far, and
-	// LongestEventID its event's id. With [WithTxTimeout], the wait for other handlers' connections does not count if
-	// the consumer has had a success meanwhile.
+	// LongestEventID its event's id. With [WithTxTimeout], the wait for other handlers' connections is left out as an
+	// ordinary backlog, provided that the consumer has had a success during the attempt.
 	Running        int
 	LongestAttempt time.Duration
 	LongestEventID string

@@ -38,7 +38,8 @@ const (
 )
 
 // BlocksStatement reports whether a statement of the service waits for a lock of the transaction. The inbox's own
-// statements do not count, such as the claim of a duplicate: no handler waits for them. If in doubt, the result is
+// statements do not count, such as the claim of a duplicate: no handler waits for them. They are recognised by the
+// names of the inbox's tables, so a statement without a text counts. If the server shows no waiters, the result is
 // false.
 func (c IdleConn) BlocksStatement(ctx context.Context, minWait time.Duration) bool {
 	db := c.Tx.db
@@ -62,7 +63,7 @@ func (t Tables) areNamedIn(statement string) bool {
 
 // WaitLimiter is a dialect with one writer, in which every other write waits for a handler's transaction.
 type WaitLimiter interface {
-	// LimitWait shortens the connection's wait for the write lock until restore is called. It does nothing after an
-	// error.
+	// LimitWait shortens the connection's wait for the write lock until restore is called. If the current limit
+	// cannot be read, LimitWait leaves it unchanged.
 	LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration) (restore func())
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Partitioner is an engine that can keep the ledger in partitions. A method with the argument run does its work in
-// several transactions, each of which leaves a consistent state, so that another process can continue. run executes one
-// such transaction, and repeats it after a lock timeout. The argument before is the cutoff: the time before which data
-// has expired.
+// Partitioner is an engine that can keep the ledger in partitions. A method that takes a [Run] does its work in
+// several transactions, each of which leaves a consistent state, so that another process can continue. The Run executes
+// one such transaction, and repeats it after a lock timeout. The argument "before" is the cutoff: older data has
+// expired.
 type Partitioner interface {
 	// Partitions returns the ledger's partitions ordered by key, with the default partition last. The result is empty
 	// if the ledger is not partitioned.

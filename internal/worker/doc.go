@@ -59,6 +59,6 @@
 //	reidentify.go    identifies a requeued dead letter that arrived without an id
 //	poison.go        copies of dead letters for a poison topic; one goroutine
 //	unstorable.go    messages that the database cannot store; unstorable.mu
-//	stray.go         refuses the ack of a stored message that has lost its context; a sync.Map for the process
+//	stray.go         refuses an ack if a middleware has replaced the message's context; a global sync.Map
 //	mistakes.go      wiring mistakes of the service, most of which are passed to package advice
 package worker

@@ -67,6 +67,7 @@ func (e *Entry) BrokerMessage() BrokerMessage { return e.delivery.BrokerMessage 
 func (e *Entry) Return() { e.delivery.Return() }
 
 // retained reports whether a nacked entry stays in the window. It calls [Delivery].Retain, which may count the failure.
+// An entry that came back from the broker is not retained: Retain has already given up on its message.
 func (e *Entry) retained() bool {
 	return e.key != "" && !e.cameBack && e.delivery.Retain != nil && e.delivery.Retain()
 }

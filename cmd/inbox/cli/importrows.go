@@ -23,7 +23,7 @@ type rowFilter struct {
 	column        string
 	where, ignore []string
 
-	// selects fills in these fields, for the command's report and warnings.
+	// The method rowFilter.selects sets these fields, for the command's report and warnings.
 	skipped int64    // the number of rows that --where has left out
 	values  []string // the first values that --where has skipped
 	similar string   // a skipped value that differs from the wanted value only in case or punctuation
@@ -84,7 +84,8 @@ var (
 	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|` +
 		`inserted|updated|occurred|seen|)` +
 		`(at|on|date|time|datetime|timestamp|ts|)(utc)?$`)
-	// A date in any format has at least four digits. The years 0, 1 and 1970 stand for "never".
+	// A date in any format has at least four digits. The years 0, 1 and 1970 stand for "never". Such a year comes
+	// first or after up to three short parts, as in "1970-01-01" and "Thu, 01 Jan 1970".
 	date  = regexp.MustCompile(`(\d.*){4}`)
 	never = regexp.MustCompile(`^(\w{1,3}[-/., ]+){0,3}(0000|0001|1970)`)
 )

@@ -39,8 +39,7 @@ type Durations struct {
 	// it.
 	Throttle time.Duration
 	// Reserve is how long a step of inbox.Once waits for a second connection. If all handlers need one, the pool may
-	// have none left. It is also how long a handler leaves the pool's last connection to others while no further
-	// handler is admitted.
+	// have none left. Reserve also limits how long the next handler waits rather than take the pool's last connection.
 	Reserve time.Duration
 	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the
 	// handler.
@@ -55,7 +54,7 @@ type Durations struct {
 	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting
 	// for its end.
 	Turn time.Duration
-	// LongTurn replaces Turn when the handler is repeated because that transaction has continued afterwards.
+	// LongTurn replaces Turn when a handler is repeated because its nested transaction continued after Turn had passed.
 	LongTurn time.Duration
 	// Erase is how long an erasure waits for running handlers.
 	Erase time.Duration
@@ -70,7 +69,8 @@ type Durations struct {
 	Resend time.Duration
 	// Send limits a publisher's call for one message.
 	Send time.Duration
-	// Overtake is how often Inbox.Run tries the outputs that wait behind a failed message with the same error.
+	// Overtake is how often Inbox.Run also tries the outputs that it holds back behind a failed message; see
+	// relay.blocks.
 	Overtake time.Duration
 
 	// ProbeTimeout limits a probe of the database.
@@ -89,8 +89,9 @@ type Durations struct {
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. Resign is also the value of
 	// plugin.Routers.Grace.
 	Resign time.Duration
-	// AutocommitPause is how long heartbeats and the lease use explicit transactions after a run in autocommit mode has
-	// failed. A slow run costs a connection, and a pool that sets a role in each transaction fails every run.
+	// AutocommitPause is how long heartbeats and the lease use explicit transactions after a write without a
+	// transaction has failed. The pause is long, because each timeout of such a write closes a connection, and because
+	// such writes always fail on a pool that sets a role in each transaction.
 	AutocommitPause time.Duration
 	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.
 	UpkeepWarning time.Duration

@@ -37,7 +37,7 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
 	needsGapLocks := func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }
 
-	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
+	// Without reads, SERIALIZABLE adds no locks, and no statement forces a repetition of the handler at another level.
 	t.isolation = sql.LevelSerializable
 	if slices.ContainsFunc(t.Members, reads) && !slices.ContainsFunc(t.Members, needsGapLocks) {
 		t.isolation = sql.LevelReadCommitted

@@ -35,7 +35,8 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 		})...)
 }
 
-// StepsWithPrefix returns the events' steps whose names begin with prefix.
+// StepsWithPrefix returns the events' steps whose names begin with prefix. IS TRUE makes the planner look the rows up
+// by their keys alone.
 func (Engine) StepsWithPrefix(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
 ) ([]operator.EventStep, error) {

@@ -10,7 +10,8 @@ import (
 )
 
 // Stats counts unfinished messages and dead letters by consumer. It ignores the limits, and reads all of them. A
-// delayed message ages from the end of its delay.
+// delayed message ages from the end of its delay. A processed event counts for as long as it has a stored message. The
+// last column, AtLeast, is false because the counts are exact.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []operator.ConsumerStats, err error) {
 	return store.Rows(ctx, tx, operator.ScanConsumer,
 		`SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
