@@ -309,6 +309,26 @@ func TestMiddleware(t *testing.T) {
 		db.RequireOnce(t, "first", "third")
 	}))
 
+	testdb.ForEachDialect(t, "retries a message that fails after RecordErrors has skipped a copy of it", pollingOften(func(t *testing.T, db *testdb.DB) {
+		skip := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, inbox.ErrSkip })
+
+		s := serve(t, db.New(t), func(run int, msg *message.Message) ([]*message.Message, error) {
+			if _, err := skip(msg.CopyWithContext()); err != nil {
+				return nil, err
+			}
+
+			if run == 1 {
+				return nil, errBroken
+			}
+
+			return nil, write(db, msg, nil)
+		}, 0)
+
+		s.store(t, "e1")
+		awaitFinished(t, db, "e1")
+		db.RequireOnce(t, "e1")
+	}))
+
 	// watermill 568, 669
 	testdb.ForEachDialect(t, "lets the handler finish and commit when the router closes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib, b := db.New(t), newBroker()
