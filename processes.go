@@ -278,3 +278,47 @@ func (p Process) IgnoresPause(consumer string) bool {
 }
 
 func (p Process) name() string { return heartbeat.Name(p.PID, p.Host) }
+
+// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if
+// they wait for too long.
+type ConsumerMark string
+
+// The marks.
+const (
+	// MarkNone removes a mark.
+	MarkNone ConsumerMark = ""
+	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the
+	// consumer. Otherwise the consumer is no longer listed after a week.
+	MarkRetired ConsumerMark = heartbeat.Retired
+	// MarkScalesToZero is for a consumer whose processes run only when there is work.
+	MarkScalesToZero ConsumerMark = "scales-to-zero"
+)
+
+// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the
+// handling of events.
+func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark ConsumerMark, by Attribution) error {
+	if !slices.Contains([]ConsumerMark{MarkNone, MarkRetired, MarkScalesToZero}, mark) {
+		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
+	}
+
+	if err := checkConsumerName(consumer); err != nil {
+		return err
+	}
+
+	decision, err := decisionOf("Attribution", by.By, by.Reason)
+	if err != nil {
+		return err
+	}
+
+	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{
+		Consumer: consumer,
+		Kind:     string(mark),
+		By:       decision.By,
+		Reason:   decision.Reason,
+	})
+	if err != nil {
+		return fmt.Errorf("inbox: marking consumer %q: %w", consumer, err)
+	}
+
+	return nil
+}
