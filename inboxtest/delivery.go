@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -178,21 +177,18 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// source is the broker.
-type source struct {
-	messages chan *message.Message
-	once     sync.Once
-}
+// source is the broker, for one subscription.
+type source struct{ messages chan *message.Message }
 
-func (s *source) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+// Subscribe ends the subscription with ctx, which a closing router always cancels. The router of Watermill 1.5.1 does
+// not always call Close.
+func (s *source) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+	context.AfterFunc(ctx, func() { close(s.messages) })
+
 	return s.messages, nil
 }
 
-func (s *source) Close() error {
-	s.once.Do(func() { close(s.messages) })
-
-	return nil
-}
+func (*source) Close() error { return nil }
 
 // sink publishes nowhere, and fails while it is down.
 type sink struct{ down atomic.Bool }
