@@ -30,7 +30,8 @@ import (
 //  3. PrepareCommit stores the handler's messages, and CheckOpen makes sure that the transaction can be committed.
 //  4. After the end of the transaction, Result says what has become of the event.
 type Member struct {
-	Call *Call
+	Call       *Call
+	InnerCalls InnerCalls
 
 	// These fields belong to the transaction's goroutine.
 	Outcome      attempt.Outcome

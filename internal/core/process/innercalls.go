@@ -1,0 +1,46 @@
+package process
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// InnerCalls records the calls that pass an inbox.RecordErrors inside a member's transaction. It is safe for concurrent
+// use.
+//
+// RecordErrors turns ErrSkip into a success, so the inbox's middleware learns of the skip only from this record. A
+// middleware between the two may make several calls, such as for the parts of a message. These calls share the
+// transaction, so it is rolled back only if none of them has succeeded.
+type InnerCalls struct {
+	skips     atomic.Int32
+	succeeded atomic.Bool
+}
+
+// Call calls h, records the result, and turns ErrSkip into a success. isOriginal says whether msg is the message for
+// which the transaction was begun. Any other message may be only a part of it, so its skip is not recorded.
+func (c *InnerCalls) Call(h message.HandlerFunc, msg *message.Message, isOriginal bool) ([]*message.Message, error) {
+	skipsBefore := c.skips.Load()
+	outputs, err := h(msg)
+
+	if errors.Is(identity.Usable(err), ErrSkip) {
+		if isOriginal {
+			c.skips.Add(1)
+		}
+
+		return nil, nil
+	}
+
+	skippedInside := c.skips.Load() > skipsBefore // h contains a second RecordErrors, which has accepted ErrSkip
+	if err == nil && !skippedInside {
+		c.succeeded.Store(true)
+	}
+
+	return outputs, err
+}
+
+// HaveOnlySkipped reports whether a call has skipped the original message, and no call has succeeded.
+func (c *InnerCalls) HaveOnlySkipped() bool { return c.skips.Load() > 0 && !c.succeeded.Load() }
