@@ -97,6 +97,20 @@ func (b *broker) awaitTaken(t testing.TB, n int) {
 	require.Eventually(t, "messages are taken", func() bool { return b.taken.Load() >= int64(n) })
 }
 
+// awaitUnsubscribed returns when all subscriptions have ended, through Close or through their contexts.
+func (b *broker) awaitUnsubscribed(t testing.TB) {
+	t.Helper()
+
+	ended := make(chan struct{})
+
+	go func() {
+		b.subscriptions.Wait()
+		close(ended)
+	}()
+
+	require.Await(t, "the subscriptions to end", ended)
+}
+
 // delivery returns a new message for an event, as a broker does for each delivery.
 func delivery(id string) *message.Message {
 	return message.NewMessage(id, message.Payload("payload of "+id))
