@@ -3,6 +3,7 @@ package modes_test
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
@@ -10,6 +11,8 @@ import (
 // acks is a subscriber that records which messages were acked.
 type acks struct {
 	message.Subscriber
+
+	unsubscribed atomic.Bool // the subscription has ended, through Close or through its context
 
 	mu    sync.Mutex
 	acked map[string]chan struct{} // by UUID, closed at the ack
@@ -41,6 +44,7 @@ func (a *acks) Subscribe(ctx context.Context, topic string) (<-chan *message.Mes
 
 	go func() {
 		defer close(out)
+		defer a.unsubscribed.Store(true)
 
 		for msg := range in {
 			ctx := msg.Context()

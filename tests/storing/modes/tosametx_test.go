@@ -36,7 +36,7 @@ func (w *world) hoard(t *testing.T, ids ...string) {
 	closed := make(chan error, 1)
 	go func() { closed <- d.router.Close() }()
 
-	require.Eventually(t, "it is closing", func() bool { return d.broker.Publish(orders) != nil })
+	require.Eventually(t, "it is closing", d.acks.unsubscribed.Load)
 	close(proceed)
 	require.OK(t, require.Await(t, "the end", closed))
 	require.Equal(t, "left over", d.stats(t), inbox.ConsumerStats{Consumer: billing, Received: int64(len(ids))})
