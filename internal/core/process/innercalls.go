@@ -23,8 +23,10 @@ type InnerCalls struct {
 // Call calls h, records the result, and turns ErrSkip into a success. isOriginal says whether msg is the message for
 // which the transaction was begun. Any other message may be only a part of it, so its skip is not recorded.
 func (c *InnerCalls) Call(h message.HandlerFunc, msg *message.Message, isOriginal bool) ([]*message.Message, error) {
+	// h may contain a second RecordErrors. A skip that it accepts arrives here as a nil error, but is no success.
 	skipsBefore := c.skips.Load()
 	outputs, err := h(msg)
+	skippedInside := c.skips.Load() > skipsBefore
 
 	if errors.Is(identity.Usable(err), ErrSkip) {
 		if isOriginal {
@@ -34,7 +36,6 @@ func (c *InnerCalls) Call(h message.HandlerFunc, msg *message.Message, isOrigina
 		return nil, nil
 	}
 
-	skippedInside := c.skips.Load() > skipsBefore // h contains a second RecordErrors, which has accepted ErrSkip
 	if err == nil && !skippedInside {
 		c.succeeded.Store(true)
 	}
