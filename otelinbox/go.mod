@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20261229170930-a74a0a22abc6
+	github.com/watermill-inbox/inbox v0.0.0-20261229172535-0f205a2a5903
 	go.opentelemetry.io/otel v1.45.0
 	go.opentelemetry.io/otel/metric v1.45.0
 	go.opentelemetry.io/otel/sdk v1.45.0

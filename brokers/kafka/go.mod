@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.62.0
 	github.com/ThreeDotsLabs/watermill v1.5.2
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20261229170930-a74a0a22abc6
+	github.com/watermill-inbox/inbox v0.0.0-20261229172535-0f205a2a5903
 )
 
 require (
