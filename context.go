@@ -114,7 +114,7 @@ func SqlxTxFromContext(ctx context.Context) (*sqlx.Tx, bool) {
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Member {
-	member := process.MemberAt(attempt.From(ctx))
+	member := process.UseMemberAt(attempt.From(ctx))
 	if member == nil || !member.Open() {
 		return nil
 	}

@@ -65,6 +65,16 @@ func MemberAt(p *attempt.Position) *Member {
 	return m
 }
 
+// UseMemberAt is [MemberAt] for user code that asks for the transaction. It notes that use, see [InnerCalls].
+func UseMemberAt(p *attempt.Position) *Member {
+	m := MemberAt(p)
+	if m != nil {
+		m.InnerCalls.txUsed.Store(true)
+	}
+
+	return m
+}
+
 // RunHandler runs the user's code for a claimed event.
 func (m *Member) RunHandler(ctx context.Context) (err error) {
 	t := m.transaction

@@ -33,7 +33,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	var member *process.Member
 
 	own := innermost.Enclosing(func(p *attempt.Position) bool {
-		member = process.MemberAt(p)
+		member = process.UseMemberAt(p)
 
 		return p.Detached || (member != nil && member.DB() == m.DB) || (member == nil && p.Attempt.DB == m.DB)
 	})

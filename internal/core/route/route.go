@@ -53,7 +53,7 @@ func (r *Statements) owns(db *store.DB) bool {
 // Without a member, they run on the pool, or fail if the attempt is over. OnWrite reports the writes that are likely
 // mistakes.
 func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error) {
-	member := process.MemberAt(p)
+	member := process.UseMemberAt(p)
 	nesting := p.Attempt.Nesting()
 
 	switch {

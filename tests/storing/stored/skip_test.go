@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -104,6 +105,74 @@ func TestErrSkipBehindAnInnerRecordErrors(t *testing.T) {
 			db.RequireOnce(t, append([]string{"wanted"}, c.effects...)...)
 		}))
 	}
+}
+
+// A handler may wrap only one of its steps in RecordErrors.
+func TestASkippedStepKeepsTheHandlersOtherWork(t *testing.T) {
+	t.Parallel()
+
+	skip := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, inbox.ErrSkip })
+
+	for name, work := range map[string]func(*testdb.DB, *inbox.Inbox, *message.Message) error{
+		"a write in InTx": func(db *testdb.DB, _ *inbox.Inbox, msg *message.Message) error { return write(db, msg, nil) },
+		"a write on Inbox.DB": func(db *testdb.DB, ib *inbox.Inbox, msg *message.Message) error {
+			return db.WriteEffect(msg.Context(), ib.DB(), msg.UUID)
+		},
+	} {
+		testdb.ForEachDialect(t, name, pollingOften(func(t *testing.T, db *testdb.DB) {
+			ib := db.New(t)
+			t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
+
+			// The outer RecordErrors stands for a middleware of the router.
+			handler := inbox.RecordErrors(func(msg *message.Message) ([]*message.Message, error) {
+				if msg.UUID == "work first" {
+					if err := work(db, ib, msg); err != nil {
+						return nil, err
+					}
+
+					return skip(msg)
+				}
+
+				if _, err := skip(msg); err != nil {
+					return nil, err
+				}
+
+				return nil, work(db, ib, msg)
+			})
+
+			s := serve(t, ib, func(_ int, msg *message.Message) ([]*message.Message, error) { return handler(msg) }, 0)
+
+			s.store(t, "work first", "skip first")
+			awaitFinished(t, db, "work first")
+			awaitFinished(t, db, "skip first")
+			db.RequireOnce(t, "work first", "skip first")
+		}))
+	}
+
+	testdb.ForEachDialect(t, "a returned and a published message", pollingOften(func(t *testing.T, db *testdb.DB) {
+		ib, broker := db.New(t), gochannel.NewGoChannel(gochannel.Config{}, nil)
+		t.Cleanup(func() { require.OK(t, broker.Close()) })
+
+		published := running.Collect(t, broker, "receipts")
+		publisher, err := ib.Publisher("receipts", broker)
+		require.OK(t, err)
+
+		s := serve(t, ib, func(_ int, msg *message.Message) ([]*message.Message, error) {
+			if _, err := skip(msg); err != nil {
+				return nil, err
+			}
+
+			output := message.NewMessageWithContext(msg.Context(), "output of "+msg.UUID, nil)
+			if msg.UUID == "returns" {
+				return message.Messages{output}, nil
+			}
+
+			return nil, publisher.Publish("receipts", output)
+		}, 0)
+
+		s.store(t, "returns", "publishes")
+		require.Eventually(t, "both messages have gone out", func() bool { return len(s.invoices()) == 1 && len(published()) == 1 })
+	}))
 }
 
 func always(m message.HandlerMiddleware) func(*testing.T) message.HandlerMiddleware {
