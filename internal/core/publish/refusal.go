@@ -27,22 +27,22 @@ var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
 
 // markRefusal adds [ErrRefused] to a publisher's error if that applies.
 func markRefusal(err error) error {
-	if err == nil || errors.Is(err, ErrRefused) || !isRefusal(err) {
+	if err == nil || errors.Is(err, ErrRefused) || !hasCause(err, refusals) {
 		return err
 	}
 
 	return fmt.Errorf("%w (%w)", err, ErrRefused)
 }
 
-// isRefusal reads only the root causes, because the errors around them quote topics and ids.
-func isRefusal(err error) bool {
+// hasCause matches only the root causes, because the errors around them quote topics and ids.
+func hasCause(err error, pattern *regexp.Regexp) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		return slices.ContainsFunc(joined.Unwrap(), isRefusal)
+		return slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return hasCause(err, pattern) })
 	}
 
 	if cause := errors.Unwrap(err); cause != nil {
-		return isRefusal(cause)
+		return hasCause(cause, pattern)
 	}
 
-	return err != nil && refusals.MatchString(err.Error())
+	return err != nil && pattern.MatchString(err.Error())
 }

@@ -62,7 +62,7 @@ func newShop(t *testing.T, db *testdb.DB) *shop {
 	timeout := middleware.Timeout(require.Patience)
 
 	s.router.AddMiddleware(
-		fixture.PlainOnly(poisonQueue), fixture.PlainOnly(retry.Middleware), s.Inbox.Middleware, fixture.PlainOnly(timeout))
+		inbox.FailuresOnly(poisonQueue), inbox.PlainOnly(retry.Middleware), s.Inbox.Middleware, inbox.PlainOnly(timeout))
 	s.router.AddPlugin(s.Inbox.Plugin)
 
 	return s

@@ -90,7 +90,7 @@ func TestDeadLetters(t *testing.T) {
 			"The attempt counts, and the next attempt follows after the backoff.",
 			"If the cause is fixed, requeue the event",
 			"Use `inbox requeue`.",
-			"`WithPoisonQueue` publishes a copy of each dead letter",
+			"`WithPoisonQueue` publishes such a copy of each dead letter",
 		},
 		run: func(t *testing.T, s *shop) string {
 			var fixed atomic.Bool
@@ -190,11 +190,12 @@ func TestDeadLetters(t *testing.T) {
 		page: "docs/dead-letters.md",
 		quotes: []string{
 			"Skip them and `Timeout` for these handlers.",
-			"Wrap `PoisonQueue`, `Retry` and `Timeout`",
+			"Wrap `PoisonQueue` in `FailuresOnly`, and `Retry` and `Timeout` in `PlainOnly`",
 		},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = deadLetterLines
 			s.open()
+			s.middlewares[0] = s.poisonQueue
 
 			if s.follows {
 				s.skipRetryingMiddlewares()
@@ -229,7 +230,7 @@ func TestDeadLetters(t *testing.T) {
 			s.addRetriedBilling(fixture.WithoutOutputs(audit(message.PassthroughHandler)))
 
 			if s.follows {
-				s.middlewares = append(s.middlewares, fixture.PlainOnly(audit))
+				s.middlewares = append(s.middlewares, inbox.PlainOnly(audit))
 			} else {
 				s.middlewares = append(s.middlewares, audit)
 			}
@@ -430,7 +431,7 @@ func (s *shop) dayWithDeadLetter(refuse func(context.Context) error, opts ...inb
 
 func (s *shop) skipRetryingMiddlewares() {
 	s.middlewares = []message.HandlerMiddleware{
-		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
 	}
 }
 

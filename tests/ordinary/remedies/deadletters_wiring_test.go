@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
@@ -34,12 +38,12 @@ func TestDeadLettersWiring(t *testing.T) {
 		problem: "dead letters: 0",
 		want:    "dead letters: 1",
 	}, {
-		name:    "giving each handler its own poison topic",
+		name:    "giving the poison handler its own router",
 		page:    "docs/dead-letters.md",
-		quotes:  []string{"Give each handler its own poison topic."},
+		quotes:  []string{"Give that handler a router of its own, without the inbox and the poison queue"},
 		run:     reactToTwoHandlersFailures,
-		problem: "8 effects, 0 repeated, 0 poisoned",
-		want:    "16 effects, 0 repeated, 0 poisoned",
+		problem: "7 failures",
+		want:    "16 failures",
 	}})
 }
 
@@ -109,54 +113,61 @@ func (s *shop) deadLettersOfADay() string {
 	return fmt.Sprint("dead letters: ", len(testdb.Dead(s.t, s.ib)))
 }
 
-// reactToTwoHandlersFailures has two handlers that reject all orders. The outage hits the poison handlers.
+// reactToTwoHandlersFailures has two handlers that fail for all orders: one behind PoisonQueue, and one with
+// WithPoisonQueue. One order has no id, and one is too old. The outage hits the poison handler.
 func reactToTwoHandlersFailures(t *testing.T, s *shop) string {
-	s.expected = deadLetterLines
-	s.open()
+	s.expected = append([]string{"no-event-id"}, deadLetterLines...)
+	s.open(inbox.WithRefuseOlderThan(time.Hour))
 	s.skipRetryingMiddlewares()
 
-	reject := func(msg *message.Message) error { return inbox.Reject(msg.Context(), errors.New("no such customer")) }
-	react := s.troubled(func(msg *message.Message) error {
-		return s.write(msg.Context(), msg.Metadata.Get("handler_poisoned")+string(msg.Payload))
+	table := s.db.Table("failures")
+	s.db.Exec(t, "CREATE TABLE "+table+" (handler varchar(20), order_id int, PRIMARY KEY (handler, order_id))")
+
+	insert := "INSERT INTO " + table + " VALUES ($1, $2) ON CONFLICT DO NOTHING"
+	if s.db.Engine.Dialect == inbox.MySQL {
+		insert = "INSERT IGNORE INTO " + table + " VALUES (?, ?)"
+	}
+
+	record := s.troubled(func(msg *message.Message) error {
+		_, err := s.repo.ExecContext(msg.Context(), insert, msg.Metadata.Get(middleware.PoisonedHandlerKey), numberOf(msg))
+
+		return err
 	})
-	sources := map[string]running.Broker{"billing": running.NewBroker(), "shipping": running.NewBroker()}
-	poisonTopics := make(map[string]running.Broker)
 
-	for name, source := range sources {
-		topic := "failed"
-		if s.follows {
-			topic += "-" + name
-		}
-
-		poisonTopics[topic] = running.NewBroker()
-		opts := []inbox.SubscriberOption{inbox.WithoutOrder(), inbox.WithPoisonQueue(s.events, topic)}
-		_, err := s.ib.AddConsumerHandler(s.router, name, "orders", source, reject, opts...)
-		require.OK(t, err)
+	if s.follows {
+		failures := running.NewRouter(t)
+		failures.AddMiddleware(s.retry)
+		failures.AddConsumerHandler("failures", "poison", s.source, record)
+		running.Run(t, failures)
+	} else {
+		s.router.AddConsumerHandler("failures", "poison", s.source, record)
 	}
 
-	for topic, source := range poisonTopics {
-		s.router.AddConsumerHandler(topic, topic, source, react)
-	}
+	reject := func(msg *message.Message) error { return inbox.Reject(msg.Context(), errors.New("no such customer")) }
+	billing, shipping := running.NewBroker(), running.NewBroker()
 
+	s.router.AddConsumerHandler("billing", "orders", billing, reject)
+	_, err := s.ib.AddConsumerHandler(s.router, "shipping", "orders", shipping, reject, s.retryOptions(inbox.WithoutOrder())...)
+	require.OK(t, err)
 	s.run()
 
-	for number := range orders {
+	ids := []string{"", "01ARZ3NDEKTSV4RRFFQ69G5FAV"} // a ULID of 2016
+	for len(ids) < orders {
+		ids = append(ids, watermill.NewULID())
+	}
+
+	for number, id := range ids {
 		order := newOrder(number)
-		for _, source := range sources {
-			source.Deliver(t, order.Copy())
-		}
+		order.UUID = id
+		billing.Deliver(t, order.Copy())
+		shipping.Deliver(t, order.Copy())
 	}
 
-	copies := orders * len(sources) / len(poisonTopics)
-	for topic := range poisonTopics {
-		require.Eventually(t, "the copies", func() bool { return len(s.broker.messages(topic)) >= copies })
-	}
+	require.Eventually(t, "the copies", func() bool { return len(s.broker.messages("poison")) >= 2*orders })
 
-	for topic, source := range poisonTopics {
-		s.source = source
-		s.deliver(s.broker.messages(topic)...)
-		s.deliver(s.broker.messages(topic)...)
-	}
+	copies := s.broker.messages("poison")
+	s.deliver(copies...)
+	s.deliver(copies...)
 
-	return s.summary()
+	return fmt.Sprintf("%d failures", s.db.Int(t, "SELECT count(*) FROM "+table))
 }

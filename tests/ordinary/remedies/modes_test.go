@@ -249,7 +249,7 @@ func (s *shop) startReturningBehind(m message.HandlerMiddleware) (stop func()) {
 
 	if s.follows {
 		handle = m(handle)
-		m = fixture.PlainOnly(m)
+		m = inbox.PlainOnly(m)
 	}
 
 	s.middlewares = append(s.middlewares, m)

@@ -16,7 +16,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -94,7 +93,7 @@ func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
 	if s.follows {
 		backendConfig.Publisher = replies
 		s.middlewares = []message.HandlerMiddleware{
-			fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), fixture.PlainOnly(s.timeout),
+			inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), inbox.PlainOnly(s.timeout),
 		}
 		opts := s.retryOptions(inbox.WithoutOrder())
 		processor, err = cqrsinbox.NewRequestProcessor(s.ib, s.router, config, replies, opts...)

@@ -89,7 +89,7 @@ func (s *shop) open(opts ...inbox.Option) {
 
 	s.retry = middleware.Retry{MaxRetries: 5, InitialInterval: time.Millisecond}.Middleware
 	s.timeout = middleware.Timeout(require.Patience)
-	s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, s.ib.Middleware, s.timeout}
+	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.retry, s.ib.Middleware, s.timeout}
 	s.router.AddPlugin(s.ib.Plugin)
 }
 
@@ -107,7 +107,7 @@ func (s *shop) startRetried(h message.NoPublishHandlerFunc, opts ...inbox.Subscr
 	s.t.Helper()
 
 	s.middlewares = []message.HandlerMiddleware{
-		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
 	}
 
 	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(h), s.retryOptions(opts...)...)

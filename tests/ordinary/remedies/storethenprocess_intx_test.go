@@ -21,7 +21,7 @@ func TestInTxUnderSubscriber(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "Raw",
-		page:    "docs/upgrading.md",
+		page:    "docs/legacy.md",
 		quotes:  []string{"under `Subscriber`, inside `InTx`."},
 		engines: []testdb.Engine{testdb.PGX},
 		run:     copyRowsUnderSubscriber,

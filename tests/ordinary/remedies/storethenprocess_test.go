@@ -15,7 +15,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -259,7 +258,7 @@ func (s *shop) openForSlowHandler() {
 	s.open()
 
 	for i, m := range s.middlewares {
-		s.middlewares[i] = fixture.PlainOnly(m)
+		s.middlewares[i] = inbox.PlainOnly(m)
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -234,7 +233,7 @@ func chargeBesideOpenBreaker(t *testing.T, s *shop) string {
 	t.Helper()
 	s.open()
 	s.middlewares = []message.HandlerMiddleware{
-		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
 	}
 
 	opened := make(chan struct{})

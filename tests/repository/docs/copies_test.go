@@ -20,7 +20,6 @@ var copies = map[string]string{
 	"tests/ordinary/remedies/recipe_wiring_test.go": "docs/recipes.md",
 
 	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
-	"tests/internal/fixture/plainonly.go":         "docs/dead-letters.md",
 	"tests/ordinary/duplicate_test.go":            "tests/README.md",
 	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",
 	"tests/ordinary/adoption/recipe_pgx_test.go":  "docs/data-layers.md",

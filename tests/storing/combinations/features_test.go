@@ -92,7 +92,7 @@ type feature struct {
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
-	breaker, idlePoisonQueue,
+	breaker, idlePoisonQueue, skippedMiddlewares,
 	repository, silenced, heartbeat, plugin, poisonTopic,
 }
 
@@ -186,6 +186,10 @@ var (
 
 		return queue(h)
 	}}
+	// skippedMiddlewares would lose each failed event if a wrapper let its middleware run.
+	skippedMiddlewares = &feature{name: "FailuresOnly and PlainOnly", middleware: func(h message.HandlerFunc) message.HandlerFunc {
+		return inbox.FailuresOnly(dropFailures)(inbox.PlainOnly(dropFailures)(h))
+	}}
 	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
 	// lateEventID sets an id after the subscriber has identified the event. A copy with another id would be another event.
 	lateEventID = &feature{
@@ -206,5 +210,13 @@ func before(fn func(msg *message.Message)) message.HandlerMiddleware {
 
 			return h(msg)
 		}
+	}
+}
+
+func dropFailures(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		outputs, _ := h(msg)
+
+		return outputs, nil
 	}
 }

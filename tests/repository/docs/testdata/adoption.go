@@ -13,8 +13,6 @@ var poisonQueue message.HandlerMiddleware
 
 var timeout message.HandlerMiddleware
 
-var PlainOnly func(message.HandlerMiddleware) message.HandlerMiddleware
-
 var retry middleware.Retry
 
 var added *message.Handler

@@ -1,0 +1,81 @@
+// Package poison keeps interrupted messages out of a service's own poison queue.
+//
+// A subscriber interrupts a message by cancelling its context: in a shutdown, a rebalance, or after a lost connection.
+// The handler then returns an error, which a poison queue cannot tell from a failure. There are two protections:
+//
+//   - The presets do not pass a poison queue's ack on to the broker, and do not publish its copy. See takenback.go.
+//   - With any subscriber, [FailuresOnly] hides the error from the poison queue.
+//
+// Both learn from a [Delivery] what has happened further down the middleware chain, because Retry replaces the error.
+package poison
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Delivery is the context of a delivered message, in which the inbox notes how the message has failed. It is safe for
+// concurrent use.
+type Delivery struct {
+	context.Context
+
+	msg      *message.Message
+	wasEnded bool // the context had ended before the delivery began
+
+	failed             atomic.Bool // the inbox's middleware has returned an error
+	inboxInterrupted   atomic.Bool // it has returned that error after the context's end
+	handlerInterrupted atomic.Bool // the handler has returned an error after the context's end
+}
+
+// Watch gives msg a new [Delivery] as its context.
+func Watch(msg *message.Message) *Delivery {
+	d := &Delivery{Context: msg.Context(), msg: msg}
+	d.wasEnded = d.Err() != nil
+	msg.SetContext(d)
+
+	return d
+}
+
+type deliveryKey struct{}
+
+// Value implements [context.Context].
+func (d *Delivery) Value(key any) any {
+	if key == (deliveryKey{}) {
+		return d
+	}
+
+	return d.Context.Value(key)
+}
+
+// String keeps fmt from reading the fields, which other goroutines change.
+func (d *Delivery) String() string { return fmt.Sprint(d.Context) + ".WithValue(inbox)" }
+
+// deliveryOf returns the innermost delivery of a context, or nil. A preset and FailuresOnly each add a delivery.
+func deliveryOf(ctx context.Context) *Delivery {
+	d, _ := ctx.Value(deliveryKey{}).(*Delivery)
+
+	return d
+}
+
+// NoteHandlerError records that the handler of the message with this context has returned an error.
+func NoteHandlerError(ctx context.Context) {
+	for d := deliveryOf(ctx); d != nil; d = deliveryOf(d.Context) {
+		d.handlerInterrupted.Store(d.Err() != nil)
+	}
+}
+
+// NoteInboxError records that the inbox's middleware is returning an error, which may be the handler's.
+func NoteInboxError(ctx context.Context) {
+	for d := deliveryOf(ctx); d != nil; d = deliveryOf(d.Context) {
+		d.failed.Store(true)
+		d.inboxInterrupted.Store(d.Err() != nil)
+	}
+}
+
+// endedWhileWaiting reports whether the context has ended while the inbox was waiting for the database or the broker.
+func (d *Delivery) endedWhileWaiting() bool {
+	return d.inboxInterrupted.Load() && !d.handlerInterrupted.Load()
+}

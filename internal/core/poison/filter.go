@@ -1,0 +1,114 @@
+package poison
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+)
+
+const (
+	// maxOverruns is how often a subscriber may cancel a message's running handler. A shutdown does so once, but an ack
+	// deadline does so in each delivery of a message whose handler hangs.
+	maxOverruns = 3
+	// maxStaleArrivals is how often a message may arrive with a context that has ended. Watermill's subscribers repeat
+	// such a message a few times in a shutdown, but a Pub/Sub that keeps the publisher's context repeats it for ever.
+	maxStaleArrivals = 100
+)
+
+var errOverrun = fmt.Errorf("inbox: the subscriber has cancelled %d deliveries of the message; its handler or "+
+	"retries probably outlast the ack deadline: %w", maxOverruns, context.DeadlineExceeded)
+
+// filter is one handler under inbox.FailuresOnly. It is safe for concurrent use.
+type filter struct {
+	handler message.HandlerFunc
+	queue   message.HandlerFunc // the poison queue around replay
+
+	overruns, staleArrivals tally
+}
+
+// FailuresOnly implements inbox.FailuresOnly for one handler.
+func FailuresOnly(queue message.HandlerMiddleware, h message.HandlerFunc) message.HandlerFunc {
+	f := &filter{handler: h}
+	f.queue = queue(f.replay)
+
+	return f.handle
+}
+
+func (f *filter) handle(msg *message.Message) ([]*message.Message, error) {
+	ctx := msg.Context()
+
+	if _, retriedByInbox := attempt.From(ctx).Dispatched(); retriedByInbox {
+		return f.handler(msg)
+	}
+
+	// A GoChannel forgets its messages in a shutdown, so nothing would handle an interrupted message again.
+	if message.SubscriberNameFromCtx(ctx) == "gochannel.GoChannel" {
+		return f.queue(msg)
+	}
+
+	// The subscriber ignores an ack after its deadline, so only a new delivery can settle the message.
+	if ctx.Err() == nil && f.overruns.take(msg, maxOverruns) {
+		return f.poison(msg, nil, errOverrun)
+	}
+
+	d := Watch(msg)
+
+	outputs, err := f.handler(msg)
+	if err == nil || f.isInterrupted(d, err) {
+		return outputs, err
+	}
+
+	return f.poison(msg, outputs, err)
+}
+
+// isInterrupted reports whether a delivery's error says nothing about its message. It counts the interruptions that
+// could repeat for ever.
+func (f *filter) isInterrupted(d *Delivery, err error) bool {
+	switch {
+	case d.Err() == nil:
+		return publish.IsDisconnection(err)
+	case d.wasEnded:
+		f.staleArrivals.add(d.msg)
+
+		return !f.staleArrivals.take(d.msg, maxStaleArrivals)
+	case d.isTakenBack(), d.endedWhileWaiting():
+		return true
+	case errors.Is(d.Err(), context.DeadlineExceeded):
+		return false
+	default:
+		f.overruns.add(d.msg)
+
+		return true
+	}
+}
+
+// failure is a handler's result on its way through the poison queue to replay. Its context key is the filter.
+type failure struct {
+	outputs  []*message.Message
+	err      error
+	replayed atomic.Bool
+}
+
+// poison lets the poison queue see a failure. The queue does not enclose the handler's own call, because it would then
+// have to see an interruption as a success.
+func (f *filter) poison(msg *message.Message, outputs []*message.Message, err error) ([]*message.Message, error) {
+	msg.SetContext(context.WithValue(msg.Context(), f, &failure{outputs: outputs, err: err}))
+
+	return f.queue(msg)
+}
+
+// replay returns the message's failure once. Other calls, as from a poison queue that retries, reach the handler.
+func (f *filter) replay(msg *message.Message) ([]*message.Message, error) {
+	failed, ok := msg.Context().Value(f).(*failure)
+	if ok && !failed.replayed.Swap(true) {
+		return failed.outputs, failed.err
+	}
+
+	return f.handler(msg)
+}

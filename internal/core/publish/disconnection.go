@@ -1,0 +1,39 @@
+package publish
+
+import (
+	"errors"
+	"io"
+	"net"
+	"regexp"
+	"strings"
+)
+
+// disconnections matches the errors with which the brokers' clients report that no server is available. As with
+// [refusals], only their texts identify them. The chaos run of the README's service checks them on real brokers.
+var disconnections = regexp.MustCompile(strings.Join([]string{
+	// RabbitMQ
+	`^Exception \((320|501|504)\)`,
+	`^not connected to AMQP`,
+	`^delivery not confirmed`,
+	// Kafka
+	`client has run out of available brokers`,
+	`broker not connected`,
+	`^circuit breaker is open`,
+	// NATS
+	`^nats: (timeout|no servers available|connection closed|server is disconnected|outbound buffer limit exceeded)`,
+}, "|"))
+
+// IsDisconnection reports whether err says that a committed event's messages wait for a connection to their broker. An
+// error that is not recognised counts as the event's failure, as it does without the inbox.
+func IsDisconnection(err error) bool {
+	if !errors.Is(err, ErrUnpublished) || errors.Is(err, ErrRefused) {
+		return false
+	}
+
+	var networkErr *net.OpError
+	if errors.As(err, &networkErr) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return true
+	}
+
+	return hasCause(err, disconnections)
+}

@@ -1,0 +1,46 @@
+package inbox
+
+// This file has the wrappers for a router's other middlewares.
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/poison"
+)
+
+// FailuresOnly keeps a poison queue from taking messages that will be handled again:
+//
+//	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, ib.Middleware, timeout)
+//
+// The errors of these messages skip the poison queue, so the router nacks them:
+//
+//   - The subscriber has cancelled the message's context, as in a shutdown, a rebalance or a lost connection.
+//   - The handler has committed, but [Inbox.Publisher] cannot reach its broker.
+//   - The inbox retries the message, under [Inbox.AddHandler] or [Inbox.Subscriber]. See [WithPoisonQueue].
+//
+// All other errors are poisoned, including timeouts, a handler's own context.Canceled, and the panics that a later
+// Recoverer reports. If a subscriber cancels a message's handler three times in one process, as the ack deadline of
+// watermill-nats does with a handler that hangs, the next delivery is poisoned. Waiting for the database does not
+// count. A GoChannel loses its messages in a shutdown, so only the last rule of the list applies to it.
+//
+// poisonQueue is called after the handler has failed, so it must not prepare the message or recover panics.
+func FailuresOnly(poisonQueue message.HandlerMiddleware) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc { return poison.FailuresOnly(poisonQueue, h) }
+}
+
+// PlainOnly skips a middleware for the handlers of [Inbox.AddHandler] and [Inbox.Subscriber], which the inbox retries.
+// Use it for the router's Retry and Timeout, which [WithMaxAttempts] and [WithHandlerTimeout] replace. Around
+// [Inbox.Middleware], it lets the slow handlers of a Subscriber run without a transaction.
+func PlainOnly(m message.HandlerMiddleware) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		wrapped := m(h)
+
+		return func(msg *message.Message) ([]*message.Message, error) {
+			if _, retriedByInbox := AttemptFromContext(msg.Context()); retriedByInbox {
+				return h(msg)
+			}
+
+			return wrapped(msg)
+		}
+	}
+}
