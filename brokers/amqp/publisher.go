@@ -77,6 +77,10 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("amqp: %w", err)
 	}
 
+	if err := prefetch.CheckPoisoned(messages); err != nil {
+		return fmt.Errorf("amqp: %w", err)
+	}
+
 	for batch := range slices.Chunk(messages, confirmBatch) {
 		if err := p.publishBatch(topic, batch); err != nil {
 			return fmt.Errorf("amqp: publishing to %q: %w", topic, err)

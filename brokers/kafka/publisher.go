@@ -97,6 +97,10 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return errors.New("kafka: the publisher is closed")
 	}
 
+	if err := prefetch.CheckPoisoned(messages); err != nil {
+		return fmt.Errorf("kafka: %w", err)
+	}
+
 	if err := p.ensureTopic(topic); err != nil {
 		return fmt.Errorf("kafka: %w", err)
 	}

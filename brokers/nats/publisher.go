@@ -65,6 +65,10 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("nats: %w", errEmptyTopic)
 	}
 
+	if err := prefetch.CheckPoisoned(messages); err != nil {
+		return fmt.Errorf("nats: %w", err)
+	}
+
 	conn, js, err := p.connection()
 	if err != nil {
 		return fmt.Errorf("nats: %w", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/poison"
 )
 
 // An entry reaches its handler in three steps. schedule appends it to Subscription.ready once it is the entry's turn in
@@ -66,10 +67,11 @@ func (s *Subscription) dispatch() {
 		}
 
 		msg.SetContext(ctx)
+		watched := poison.Watch(msg)
 
 		select {
 		case s.out <- msg:
-			s.running.Go(func() { s.await(e, msg) })
+			s.running.Go(func() { s.await(e, msg, watched) })
 		case <-e.source.stopped:
 			s.withdraw(e, msg)
 		}

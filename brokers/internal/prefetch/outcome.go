@@ -6,6 +6,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/poison"
 )
 
 // await waits for the handler's ack or nack. After an ack, acked tells the broker, and lets the next message of the
@@ -15,10 +16,16 @@ import (
 //  2. schedule starts the entry's pause.
 //  3. afterPause dispatches the message again from memory, or gives it back to the broker.
 //  4. If the message was given back, its key waits until the message comes again or is overdue.
-func (s *Subscription) await(e *Entry, msg *message.Message) {
+//
+// A poison queue's ack of a message that the source has cancelled counts as a nack.
+func (s *Subscription) await(e *Entry, msg *message.Message, watched *poison.Delivery) {
 	select {
 	case <-msg.Acked():
-		s.acked(e)
+		if watched.MustReturn() {
+			s.nacked(e, s.opts.NackPause)
+		} else {
+			s.acked(e)
+		}
 	case <-msg.Nacked():
 		s.nacked(e, s.opts.NackPause)
 	case <-e.source.ended:
