@@ -125,8 +125,14 @@ soak: ## Run services for DURATION (default 1h) beside old snapshots, and check 
 	@cd tests && go run ./endurance -duration $(or $(DURATION),1h) -brokers kafka,rabbitmq -out ../bin/soak.json $(ARGS)
 
 .PHONY: chaos
-chaos: ## Inject faults into services, brokers and the database for DURATION (default 10m), and count lost and doubled events
+chaos: $(SERVERS) ## Inject faults for DURATION (default 10m), and count lost, doubled and poisoned events; SERVICES=readme or modes runs one half
+ifneq ($(SERVICES),modes)
+	@$(SERVERS) -with postgres,rabbitmq,kafka,nats -- \
+		go test -count=1 -timeout 0 -v -run TestChaos ./tests/endurance/readme -duration $(or $(DURATION),10m) -seed $(or $(SEED),1)
+endif
+ifneq ($(SERVICES),readme)
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
+endif
 
 .PHONY: bench_figures
 bench_figures: ## Measure all figures of docs/performance.md into tests/bench/results.json; 8 minutes on an otherwise idle machine

@@ -1,0 +1,119 @@
+package readme
+
+import (
+	"net"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
+	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
+)
+
+var brokers = []string{"rabbitmq", "kafka", "nats"}
+
+// client connects to a broker. Each topic has one consumer, which is named after the topic.
+type client struct {
+	Broker, URL string
+	IsPreset    bool // otherwise it is Watermill's own client
+}
+
+// ackWait is the ack deadline of Watermill's NATS subscriber. The long outages outlast it.
+const ackWait = 10 * time.Second
+
+func (c client) newPublisher() (message.Publisher, error) {
+	switch {
+	case c.Broker == "rabbitmq" && c.IsPreset:
+		return amqp.NewDurablePublisher(c.URL)
+	case c.Broker == "rabbitmq":
+		return wmamqp.NewPublisher(c.rabbitMQConfig(), watermill.NopLogger{})
+	case c.Broker == "kafka" && c.IsPreset:
+		return kafka.NewDurablePublisher(c.URL, kafka.WithClientConfig(c.dialOnlyURL))
+	case c.Broker == "kafka":
+		config := wmkafka.DefaultSaramaSyncPublisherConfig()
+		c.dialOnlyURL(config)
+
+		return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{c.URL}, OverwriteSaramaConfig: config}, nil)
+	case c.IsPreset:
+		return nats.NewDurablePublisher(c.URL)
+	default:
+		return wmnats.NewPublisher(wmnats.PublisherConfig{URL: c.URL, NatsOptions: watermillnats.Patiently}, nil)
+	}
+}
+
+func (c client) newSubscriber(topic string) (message.Subscriber, error) {
+	switch {
+	case c.Broker == "rabbitmq" && c.IsPreset:
+		return amqp.NewDurableSubscriber(c.URL, topic)
+	case c.Broker == "rabbitmq":
+		return wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
+	case c.Broker == "kafka" && c.IsPreset:
+		return kafka.NewDurableSubscriber(c.URL, topic, kafka.WithClientConfig(c.dialOnlyURL))
+	case c.Broker == "kafka":
+		config := wmkafka.DefaultSaramaSubscriberConfig()
+		config.Consumer.Offsets.Initial = sarama.OffsetOldest
+		c.dialOnlyURL(config)
+
+		return wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
+			Brokers: []string{c.URL}, ConsumerGroup: topic, OverwriteSaramaConfig: config,
+		}, nil)
+	case c.IsPreset:
+		return nats.NewDurableSubscriber(c.URL, topic)
+	default:
+		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
+			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: ackWait,
+			JetStream: wmnats.JetStreamConfig{DurablePrefix: topic, SubscribeOptions: []natsgo.SubOpt{natsgo.ManualAck()}},
+		}, watermill.NopLogger{})
+	}
+}
+
+// provision creates a topic's durable for Watermill's NATS subscriber, which would delete its own durable in a shutdown.
+func (c client) provision(t *testing.T, topic string) {
+	t.Helper()
+
+	if c.Broker != "nats" || c.IsPreset {
+		return
+	}
+
+	conn, err := natsgo.Connect(c.URL, watermillnats.Patiently...)
+	require.OK(t, err)
+
+	defer conn.Close()
+
+	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
+	require.OK(t, err)
+
+	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic})
+	require.OK(t, err)
+
+	_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{
+		Durable: topic, DeliverGroup: topic, DeliverSubject: natsgo.NewInbox(),
+		AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait, MaxAckPending: 16,
+	})
+	require.OK(t, err)
+}
+
+func (c client) rabbitMQConfig() wmamqp.Config {
+	config := wmamqp.NewDurablePubSubConfig(c.URL, wmamqp.GenerateQueueNameTopicName)
+	config.Publish.ConfirmDelivery = true
+
+	return config
+}
+
+// dialOnlyURL keeps a Kafka client on its wire. Otherwise it would connect to the address that the broker advertises.
+func (c client) dialOnlyURL(config *sarama.Config) {
+	config.Net.Proxy.Enable = true
+	config.Net.Proxy.Dialer = c
+}
+
+func (c client) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, c.URL) }

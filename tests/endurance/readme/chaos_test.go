@@ -1,0 +1,185 @@
+package readme
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+// fault ends with as many instances as it begins with. last lets the fault go on for a random time.
+type fault struct {
+	name string
+	run  func(f *fleet, last func())
+}
+
+var faults = []fault{
+	{"rolling deployment", func(f *fleet, _ func()) {
+		for range len(f.live) {
+			f.start()
+			f.stop()
+		}
+	}},
+	{"scaling up and down", func(f *fleet, last func()) {
+		f.start()
+		last()
+		f.stop()
+	}},
+	{"lost connections", func(f *fleet, last func()) {
+		f.toBroker.Cut()
+		f.toDatabase.Cut()
+		last()
+	}},
+	{"broker outage", func(f *fleet, last func()) {
+		defer f.toBroker.Unplug()()
+
+		last()
+	}},
+	{"SIGKILL", func(f *fleet, _ func()) {
+		f.kill()
+		f.start()
+	}},
+}
+
+// inDatabaseOutage returns the fault during a database outage, for which messages are already waiting.
+func (inner fault) inDatabaseOutage() fault {
+	return fault{inner.name + " in a database outage", func(f *fleet, last func()) {
+		defer f.toDatabase.Unplug()()
+
+		last()
+		inner.run(f, last)
+	}}
+}
+
+// openmeter PR 3141: closing the router sent the events in flight to the poison queue.
+func TestChaos(t *testing.T) {
+	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
+
+	for _, broker := range brokers {
+		for name, isPreset := range map[string]bool{"preset": true, "watermill": false} {
+			t.Run(broker+"/"+name, func(t *testing.T) {
+				t.Parallel()
+
+				f := newFleet(t, broker, isPreset)
+				f.spec.Call = 20 * time.Millisecond
+				f.start()
+				f.start()
+
+				p := startProducer(f)
+				injectFaults(f, p)
+				f.account(p.finish())
+			})
+		}
+	}
+}
+
+func injectFaults(f *fleet, p *producer) {
+	random := rand.New(rand.NewPCG(*seed, 0))
+	longest := 2 * time.Second
+	round := append(slices.Clone(faults), faults[1].inDatabaseOutage())
+
+	if *duration > 0 {
+		longest = 20 * time.Second // outlasts the time that the presets give a running handler
+		round = slices.Clone(faults)
+
+		for _, inner := range faults {
+			round = append(round, inner.inDatabaseOutage())
+		}
+	}
+
+	last := func() { <-time.After(longest/10 + time.Duration(random.Int64N(int64(longest)))) }
+	began := time.Now()
+
+	for n := 0; n < len(round) || time.Since(began) < *duration; n++ {
+		if n%len(round) == 0 {
+			random.Shuffle(len(round), func(i, j int) { round[i], round[j] = round[j], round[i] })
+		}
+
+		// Each fault meets a service that is working.
+		receipts := len(f.receipts())
+		require.EventuallyWithin(f.t, patience, "the service works", func() bool { return len(f.receipts()) > receipts+10 })
+
+		next := round[n%len(round)]
+		f.t.Logf("%s %s, after %d events", time.Now().Format(time.TimeOnly), next.name, len(p.published()))
+		next.run(f, last)
+	}
+}
+
+// producer publishes events of all kinds at a steady rate, and some events twice.
+type producer struct {
+	stop func()
+
+	mu  sync.Mutex
+	ids []string
+}
+
+const (
+	interval = 50 * time.Millisecond
+	// maxBacklog pauses the producer, because some of Watermill's subscribers handle only one message at a time.
+	maxBacklog = 100
+)
+
+var kinds = append(slices.Repeat([]string{healthy, healthy, healthy, flaky}, 10), declined, panics, cancels)
+
+func startProducer(f *fleet) *producer {
+	ctx, cancel := context.WithCancel(f.t.Context())
+
+	var producing sync.WaitGroup
+
+	p := &producer{stop: func() {
+		cancel()
+		producing.Wait()
+	}}
+	f.t.Cleanup(p.stop)
+
+	producing.Go(func() {
+		for n := 0; ctx.Err() == nil; <-time.After(interval) {
+			if n-len(f.receipts())-len(f.poisoned()) < maxBacklog {
+				p.publish(f, "orders", fmt.Sprintf("%s-%d", kinds[n%len(kinds)], n), n%10 == 0)
+				n++
+			}
+		}
+	})
+
+	return p
+}
+
+func (p *producer) publish(f *fleet, topic, id string, twice bool) {
+	err := f.publish(topic, id)
+	if err == nil && twice {
+		err = f.publish(topic, id)
+	}
+
+	if err != nil {
+		f.t.Errorf("publishing %s: %v", id, err)
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.ids = append(p.ids, id)
+}
+
+func (p *producer) published() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	return slices.Clone(p.ids)
+}
+
+// finish stops the producer, and returns the ids of its events.
+func (p *producer) finish() []string {
+	p.stop()
+
+	return p.published()
+}

@@ -1,0 +1,210 @@
+package readme
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
+)
+
+// patience covers the timeouts after which brokers redeliver the messages of a killed instance.
+const patience = 3 * time.Minute
+
+// fleet is the instances of one service, with their own topics and schema. It belongs to its test's goroutine.
+type fleet struct {
+	t    *testing.T
+	db   *testdb.DB
+	spec instanceSpec
+	live []*process.Process // the oldest first
+
+	toDatabase, toBroker *wire.Wire // only the instances use them
+
+	producer           message.Publisher
+	receipts, poisoned func() []*message.Message
+}
+
+var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
+
+func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
+	t.Helper()
+
+	f := &fleet{t: t, db: testdb.OpenWithEffects(t, testdb.PQ)}
+	f.db.New(t) // migrates, so that an instance can start during an outage
+
+	wired, toDatabase := f.db.ThroughWire(t)
+	f.toDatabase = toDatabase
+
+	direct := client{Broker: broker, URL: servers.Addr(t, broker), IsPreset: true}
+	server := hostAndPort.FindString(direct.URL[strings.Index(direct.URL, "@")+1:])
+
+	var err error
+
+	f.toBroker, err = wire.New(server)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, f.toBroker.Close()) })
+
+	f.spec = instanceSpec{
+		Client:       client{Broker: broker, URL: strings.Replace(direct.URL, server, f.toBroker.Addr(), 1), IsPreset: isPreset},
+		DSN:          wired.DSN,
+		Table:        f.db.Inbox(),
+		Prefix:       "readme-" + watermill.NewShortUUID() + "-",
+		InsertEffect: f.db.InsertEffect(),
+		Log:          filepath.Join(t.TempDir(), "log"),
+	}
+	f.spec.Client.provision(t, f.spec.Prefix+"orders")
+	t.Cleanup(f.showLogOfFailure)
+
+	f.producer, err = direct.newPublisher()
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, f.producer.Close()) })
+
+	f.receipts = collect(t, direct, f.spec.Prefix+"receipts")
+	f.poisoned = collect(t, direct, f.spec.Prefix+"poison")
+
+	return f
+}
+
+func collect(t *testing.T, c client, topic string) (arrived func() []*message.Message) {
+	t.Helper()
+
+	subscriber, err := c.newSubscriber(topic)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+
+	return running.Collect(t, subscriber, topic)
+}
+
+// start adds an instance, and waits until it has subscribed. Instances alternate between the two ways to shut down.
+func (f *fleet) start() {
+	f.t.Helper()
+
+	f.spec.ClosesRouter = !f.spec.ClosesRouter
+	p := process.Start(f.t, instanceVariable, f.spec)
+	require.Equal(f.t, "an instance's first line", require.AwaitWithin(f.t, patience, "an instance", p.Lines), "started")
+
+	f.live = append(f.live, p)
+}
+
+// stop shuts the oldest instance down.
+func (f *fleet) stop() {
+	f.t.Helper()
+	f.live[0].Stop(f.t)
+	f.live = f.live[1:]
+}
+
+// kill ends the oldest instance with SIGKILL.
+func (f *fleet) kill() {
+	f.t.Helper()
+	f.live[0].Kill(f.t)
+	f.live = f.live[1:]
+}
+
+// publish returns when the broker has confirmed an event. It is safe for concurrent use.
+func (f *fleet) publish(topic, id string) (err error) {
+	for began := time.Now(); time.Since(began) < patience; <-time.After(time.Second) { // a busy broker may time out
+		if err = f.producer.Publish(f.spec.Prefix+topic, message.NewMessage(id, []byte(id))); err == nil {
+			break
+		}
+	}
+
+	return err
+}
+
+// byEvent groups messages by their payload, which is an event's id, and then by their UUIDs.
+func byEvent(messages []*message.Message) map[string]map[string]*message.Message {
+	events := make(map[string]map[string]*message.Message)
+
+	for _, msg := range messages {
+		id := string(msg.Payload)
+		if events[id] == nil {
+			events[id] = make(map[string]*message.Message)
+		}
+
+		events[id][msg.UUID] = msg
+	}
+
+	return events
+}
+
+// awaitOutcomes waits until each event has a receipt or is poisoned.
+func (f *fleet) awaitOutcomes(ids []string) {
+	f.t.Helper()
+
+	for began := time.Now(); len(ids) > 0; <-time.After(200 * time.Millisecond) {
+		done := byEvent(append(f.receipts(), f.poisoned()...))
+		for len(ids) > 0 && done[ids[0]] != nil {
+			ids = ids[1:]
+			began = time.Now()
+		}
+
+		if time.Since(began) > patience {
+			f.t.Fatalf("event %s has no receipt and is not poisoned; it has %d effects", ids[0], f.db.Effects(f.t)[ids[0]])
+		}
+	}
+}
+
+// outcome is what has become of an event.
+type outcome struct {
+	effects, receipts int
+	isPoisoned        bool
+}
+
+// account waits for the events, stops the fleet, and checks each event's outcome.
+func (f *fleet) account(ids []string) {
+	f.t.Helper()
+	f.awaitOutcomes(ids)
+
+	for len(f.live) > 0 {
+		f.stop()
+	}
+
+	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(f.receipts()), byEvent(f.poisoned())
+	wrong := 0
+
+	for _, id := range ids {
+		want := outcome{effects: 1, receipts: 1}
+		if alwaysFails(id) {
+			want = outcome{isPoisoned: true}
+		}
+
+		got := outcome{effects: effects[id], receipts: len(receipts[id]), isPoisoned: poisoned[id] != nil}
+		if got == want {
+			continue
+		}
+
+		if wrong++; wrong <= 5 {
+			f.t.Errorf("event %s has %+v, want %+v; %s", id, got, want, reasonOf(poisoned[id][id]))
+		}
+	}
+
+	f.t.Logf("%d events, %d poisoned, %d with a wrong outcome", len(ids), len(poisoned), wrong)
+}
+
+func reasonOf(poisoned *message.Message) string {
+	if poisoned == nil {
+		return "not poisoned"
+	}
+
+	return poisoned.Metadata.Get(middleware.ReasonForPoisonedKey)
+}
+
+func (f *fleet) showLogOfFailure() {
+	const most = 3000 // bytes
+
+	if log, err := os.ReadFile(f.spec.Log); err == nil && f.t.Failed() {
+		f.t.Logf("the end of the instances' log:\n%s", log[max(0, len(log)-most):])
+	}
+}

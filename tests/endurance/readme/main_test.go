@@ -1,0 +1,26 @@
+// Package readme takes the README's service through deployments and outages, on Watermill's own subscribers and on the
+// presets of RabbitMQ, Kafka and NATS. Each instance is a process, and adds only its table to the README's options.
+//
+// `make test_full` runs each fault once. `make chaos` repeats the faults in a random order for its whole duration.
+package readme
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+const instanceVariable = "INBOX_TEST_README_INSTANCE"
+
+var (
+	duration = flag.Duration("duration", 0, "for how long TestChaos repeats its faults; 0 runs each fault once")
+	seed     = flag.Uint64("seed", 1, "of the order and the lengths of the faults")
+)
+
+func TestMain(m *testing.M) {
+	process.Main(instanceVariable, serve)
+	running.SetParallel(16) // a fleet mostly waits for timeouts
+	m.Run()
+}

@@ -1,0 +1,62 @@
+package readme
+
+import (
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+// The first instance's handlers return only when they are cancelled, and its poison queue lacks FailuresOnly.
+func TestAPresetKeepsCancelledMessagesFromAPlainPoisonQueue(t *testing.T) {
+	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
+
+	ids := running.Numbered(healthy+"-%d", 4)
+	awaitCalls := func(f *fleet) {
+		for range ids {
+			require.AwaitWithin(f.t, patience, "a call of the handler", f.live[0].Lines)
+		}
+	}
+
+	// Each case ends with a shutdown, which is the only cause for which the NATS preset cancels a message.
+	causes := map[string]func(f *fleet){
+		"shutdown":  func(*fleet) {},
+		"rebalance": (*fleet).start,
+		"lost connection": func(f *fleet) {
+			f.toBroker.Cut()
+			awaitCalls(f)
+		},
+	}
+
+	for _, c := range []struct{ broker, cause string }{
+		{"rabbitmq", "shutdown"}, {"rabbitmq", "lost connection"}, {"kafka", "shutdown"}, {"kafka", "rebalance"}, {"nats", "shutdown"},
+	} {
+		t.Run(c.broker+"/"+c.cause, func(t *testing.T) {
+			t.Parallel()
+
+			f := newFleet(t, c.broker, true)
+			f.spec.IsUnfiltered = true
+			f.spec.PrintsCalls = true
+			f.spec.Call = time.Hour
+			f.start()
+
+			for _, id := range ids {
+				require.OK(t, f.publish("orders", id))
+			}
+
+			awaitCalls(f)
+
+			f.spec.PrintsCalls = false
+			f.spec.Call = 0
+			causes[c.cause](f)
+			f.stop()
+			f.start()
+			f.account(ids)
+		})
+	}
+}

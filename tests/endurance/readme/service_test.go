@@ -1,0 +1,173 @@
+package readme
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+)
+
+// An event's id begins with its kind.
+const (
+	healthy  = "healthy"
+	flaky    = "flaky"    // fails once in each delivery, so that it waits in Retry
+	declined = "declined" // always fails
+	panics   = "panics"   // always panics
+	cancels  = "cancels"  // always returns its own context.Canceled
+)
+
+func kindOf(id string) string {
+	kind, _, _ := strings.Cut(id, "-")
+
+	return kind
+}
+
+func alwaysFails(id string) bool {
+	kind := kindOf(id)
+
+	return kind == declined || kind == panics || kind == cancels
+}
+
+// instanceSpec configures an instance of the service.
+type instanceSpec struct {
+	Client       client
+	DSN, Table   string
+	Prefix       string // of the topics
+	InsertEffect string
+	Log          string // the file for the logs of all instances
+
+	Call         time.Duration // how long the handler waits for another service
+	PrintsCalls  bool
+	ClosesRouter bool // otherwise a shutdown cancels the context of Run
+	IsUnfiltered bool // the poison queue lacks FailuresOnly
+}
+
+// serve runs an instance until it is stopped. It prints a line when it has subscribed.
+func serve(spec instanceSpec) error {
+	logFile := must(os.OpenFile(spec.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
+	slog.SetDefault(slog.New(slog.NewTextHandler(logFile, nil)).With("pid", os.Getpid()))
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+
+	publisher := must(spec.Client.newPublisher())
+	retry := middleware.Retry{MaxRetries: 3, InitialInterval: retryPause, MaxInterval: retryPause, Multiplier: 1}
+	router := message.NewDefaultRouter(nil)
+
+	poisonQueue := must(middleware.PoisonQueue(publisher, spec.Prefix+"poison"))
+	if !spec.IsUnfiltered {
+		poisonQueue = inbox.FailuresOnly(poisonQueue)
+	}
+
+	db := must(sql.Open("postgres", spec.DSN))
+	db.SetMaxOpenConns(poolSize)
+	db.SetMaxIdleConns(poolSize)
+
+	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(14*24*time.Hour)))
+	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", publisher))}
+
+	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(time.Minute))
+	router.AddPlugin(ib.Plugin)
+	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
+
+	go func() {
+		<-router.Running()
+		fmt.Println("started")
+
+		_ = process.UntilStopped()
+
+		if spec.ClosesRouter {
+			_ = router.Close() // a broker that is away can exceed the router's timeout
+		} else {
+			cancel()
+		}
+	}()
+
+	return router.Run(ctx)
+}
+
+const (
+	poolSize   = 8
+	retryPause = 50 * time.Millisecond
+)
+
+type callsKey struct{}
+
+// countCalls lets a handler count its calls for one delivery.
+func countCalls(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		msg.SetContext(context.WithValue(msg.Context(), callsKey{}, new(int)))
+
+		return h(msg)
+	}
+}
+
+type handlers struct {
+	spec   instanceSpec
+	db     *sql.DB
+	events message.Publisher
+}
+
+func (h *handlers) charge(msg *message.Message) error {
+	ctx := msg.Context()
+
+	if _, err := h.db.ExecContext(ctx, h.spec.InsertEffect, msg.UUID); err != nil {
+		return err
+	}
+
+	receipt := message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload)
+	if err := h.events.Publish(h.spec.Prefix+"receipts", receipt); err != nil {
+		return err
+	}
+
+	if h.spec.PrintsCalls {
+		fmt.Println("calling")
+	}
+
+	if err := callService(ctx, h.spec.Call); err != nil {
+		return err
+	}
+
+	calls := ctx.Value(callsKey{}).(*int)
+	*calls++
+
+	switch kind := kindOf(msg.UUID); {
+	case kind == declined, kind == flaky && *calls == 1:
+		return errors.New("the card was declined")
+	case kind == cancels:
+		return context.Canceled
+	case kind == panics:
+		panic("the order has no customer")
+	default:
+		return nil
+	}
+}
+
+func callService(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	return value
+}
