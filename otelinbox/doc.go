@@ -4,7 +4,7 @@
 //
 //	t, err := otelinbox.New()
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(t.Hooks()))
-//	router.AddMiddleware(poisonQueue, retry.Middleware, t.Middleware, ib.Middleware, timeout)
+//	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, t.Middleware, ib.Middleware, timeout)
 //	events, err := ib.Publisher("events", t.Publisher(publisher))
 //
 // The producer's trace context travels in the message's metadata, by default as W3C's traceparent. Stored messages keep

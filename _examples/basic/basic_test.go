@@ -18,7 +18,7 @@ delivered a refund of 200 cents 2 times
   booked: -200 cents
 delivered a payment of 99900 cents, whose last write fails
   poison: 99900 cents
-2 entries, 2 receipts, and a balance of 300 cents
+2 entries, 2 receipts, 1 failure, and a balance of 300 cents
 `
 
 // TestMain lets a test run the program in a process with its own environment.

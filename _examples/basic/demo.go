@@ -16,6 +16,7 @@ const tables = `
 CREATE TABLE IF NOT EXISTS balances (account text PRIMARY KEY, cents int);
 CREATE TABLE IF NOT EXISTS entries (account text, reference text, cents int);
 CREATE TABLE IF NOT EXISTS receipts (account text, reference text, cents int);
+CREATE TABLE IF NOT EXISTS failures (handler text, reference text, PRIMARY KEY (handler, reference));
 CREATE TABLE IF NOT EXISTS audit (account text, reference text, cents int CHECK (cents < 10000))`
 
 // demo plays the shop's producers and receivers. A real service needs nothing from this file.
@@ -25,12 +26,20 @@ type demo struct {
 	account   string                // new in each run
 	payments  chan *message.Message // that the shop has acked
 	commands  chan *message.Message // that the shop has acked
+	poisoned  chan *message.Message // that the failure router has acked
 }
 
-func newDemo(ctx context.Context, shop service, publisher message.Publisher) demo {
+func newDemo(ctx context.Context, shop service, failures *message.Router, publisher message.Publisher) demo {
 	must(shop.db.ExecContext(ctx, tables))
 
-	d := demo{shop.db, publisher, watermill.NewULID(), make(chan *message.Message), make(chan *message.Message)}
+	d := demo{
+		db:        shop.db,
+		publisher: publisher,
+		account:   watermill.NewULID(),
+		payments:  make(chan *message.Message),
+		commands:  make(chan *message.Message),
+		poisoned:  make(chan *message.Message),
+	}
 
 	shop.router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(func(msg *message.Message) {
 		acked := d.commands
@@ -38,25 +47,26 @@ func newDemo(ctx context.Context, shop service, publisher message.Publisher) dem
 			acked = d.payments
 		}
 
-		go func() {
-			<-msg.Acked()
-
-			acked <- msg
-		}()
+		go sendAfterAck(msg, acked)
+	}))
+	failures.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(func(msg *message.Message) {
+		go sendAfterAck(msg, d.poisoned)
 	}))
 
 	return d
+}
+
+func sendAfterAck(msg *message.Message, acked chan<- *message.Message) {
+	<-msg.Acked()
+
+	acked <- msg
 }
 
 func (d demo) run(ctx context.Context, env environment) {
 	accountant := must(env.subscriber("accountant"))
 	defer func() { check(accountant.Close()) }()
 
-	operator := must(env.subscriber("operator"))
-	defer func() { check(operator.Close()) }()
-
 	bookings := must(accountant.Subscribe(ctx, topic("booked")))
-	poisoned := must(operator.Subscribe(ctx, topic("poison")))
 
 	reference := d.deliver("orders", 500, 3)
 	fmt.Println("delivered a payment of 500 cents 3 times")
@@ -70,15 +80,17 @@ func (d demo) run(ctx context.Context, env environment) {
 
 	reference = d.deliver("orders", 99900, 1)
 	fmt.Println("delivered a payment of 99900 cents, whose last write fails")
-	fmt.Println("  poison:", await(poisoned, reference).Cents, "cents")
+	fmt.Println("  poison:", await(d.poisoned, reference).Cents, "cents")
 
-	var entries, receipts, balance int
+	var entries, receipts, failures, balance int
 
 	check(d.db.QueryRowContext(ctx, `SELECT
 		(SELECT count(*) FROM entries WHERE account = $1),
 		(SELECT count(*) FROM receipts WHERE account = $1),
-		(SELECT cents FROM balances WHERE account = $1)`, d.account).Scan(&entries, &receipts, &balance))
-	fmt.Printf("%d entries, %d receipts, and a balance of %d cents\n", entries, receipts, balance)
+		(SELECT count(*) FROM failures WHERE reference = $2),
+		(SELECT cents FROM balances WHERE account = $1)`,
+		d.account, reference).Scan(&entries, &receipts, &failures, &balance))
+	fmt.Printf("%d entries, %d receipts, %d failure, and a balance of %d cents\n", entries, receipts, failures, balance)
 }
 
 // deliver publishes copies of one event, and waits until the shop has acked each copy.

@@ -17,11 +17,14 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"sync"
 )
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn)
+
 	folder := must(os.MkdirTemp("", "basic-"))
 	defer os.RemoveAll(folder)
 
@@ -29,17 +32,20 @@ func main() {
 	env := readEnvironment(folder)
 	publisher := must(env.publisher())
 	shop := newService(ctx, env, publisher)
-	demo := newDemo(ctx, shop, publisher)
+	failures := newFailureRouter(shop.db, env)
+	demo := newDemo(ctx, shop, failures, publisher)
 
 	var running sync.WaitGroup
 
 	running.Go(func() { check(shop.router.Run(ctx)) })
+	running.Go(func() { check(failures.Run(ctx)) })
 	<-shop.router.Running()
+	<-failures.Running()
 
 	demo.run(ctx, env)
 
 	stop()
 	running.Wait()
 	check(publisher.Close())
-	check(shop.db.Close())
+	check(shop.closeDB())
 }

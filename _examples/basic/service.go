@@ -16,33 +16,35 @@ import (
 type service struct {
 	router   *message.Router
 	db       *sql.DB
+	closeDB  func() error // closes the pool
 	handlers handlers
 }
 
-// newService wires the shop. Run its router with ctx, and close the database and the publisher after Run has returned.
+// newService wires the shop. Close the database and the publisher after the router's Run has returned.
 func newService(ctx context.Context, env environment, publisher message.Publisher) service {
-	// The poison queue keeps the unwrapped publisher. A message that a shutdown has cancelled returns to the broker.
-	running := func(error) bool { return ctx.Err() == nil }
-	poisonQueue := must(middleware.PoisonQueueWithFilter(publisher, topic("poison"), running))
+	poisonQueue := must(middleware.PoisonQueue(publisher, topic("poison"))) // keeps the unwrapped publisher
 	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
 	timeout := middleware.Timeout(time.Minute)
 	router := message.NewDefaultRouter(nil)
 
 	db := must(sql.Open(env.driver, env.dsn))
+	closeDB := db.Close
+
+	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
+	db.SetMaxOpenConns(50)
+	db.SetMaxIdleConns(50)
 	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(14*24*time.Hour)))
 	check(ib.Migrate(ctx))
-	repo := NewRepository(ib.DB())
+	db = ib.DB() // after the pool's settings, and before any repository
+	repo := NewRepository(db)
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
-	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware, timeout) // Timeout must follow the inbox
+	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, ib.Middleware, timeout) // in this order
 	router.AddPlugin(ib.Plugin)
-
-	db.SetMaxOpenConns(50) // more than the messages in flight: 16 for each of the three subscribers
-	db.SetMaxIdleConns(50)
 
 	h := handlers{repo, buses}
 	addHandlers(router, env, h)
 
-	return service{router, db, h}
+	return service{router, db, closeDB, h}
 }
 
 func addHandlers(router *message.Router, env environment, h handlers) {

@@ -44,8 +44,7 @@ func sideOf(hunk, without string) string {
 
 const example = "../../../_examples/basic/"
 
-// readmeService returns the example's service.go as the README shows it: not indented, always on PostgreSQL, and
-// without the guide's filter for shutdowns.
+// readmeService returns the example's service.go as the README shows it: not indented, and always on PostgreSQL.
 func readmeService(t *testing.T) string {
 	t.Helper()
 
@@ -57,8 +56,7 @@ func readmeService(t *testing.T) string {
 		`"log"`, `"log"; "os"`,
 		"env.driver, env.dsn", `"postgres", os.Getenv("DATABASE_URL")`,
 		"env.dialect", "inbox.Postgres",
-		"running := func(error) bool { return ctx.Err() == nil }", "",
-		`WithFilter(publisher, topic("poison"), running))`, `(publisher, "poison")) // keeps the unwrapped publisher`,
+		`topic("poison")`, `"poison"`,
 	).Replace(string(source))
 }
 

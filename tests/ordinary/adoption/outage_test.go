@@ -78,7 +78,7 @@ func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout t
 	direct.RequireOnce(t, events...)
 }
 
-var addedMiddlewares = regexp.MustCompile(`(?m)^\+router\.AddMiddleware\((.*?)\)`)
+var addedMiddlewares = regexp.MustCompile(`\+router\.AddMiddleware\((.*)\)`)
 
 // readmeMiddlewares returns the arguments of AddMiddleware after the README's diff.
 func readmeMiddlewares(t *testing.T) []string {
@@ -121,10 +121,11 @@ func deliverThrough(t *testing.T, ib *inbox.Inbox, names []string, handle messag
 	require.OK(t, err)
 
 	middlewares := map[string]message.HandlerMiddleware{
-		"poisonQueue":      poisonQueue,
-		"retry.Middleware": middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}.Middleware,
-		"ib.Middleware":    ib.Middleware,
-		"timeout":          middleware.Timeout(100 * time.Millisecond),
+		"poisonQueue":                     poisonQueue,
+		"inbox.FailuresOnly(poisonQueue)": inbox.FailuresOnly(poisonQueue),
+		"retry.Middleware":                middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}.Middleware,
+		"ib.Middleware":                   ib.Middleware,
+		"timeout":                         middleware.Timeout(100 * time.Millisecond),
 	}
 
 	router := message.NewDefaultRouter(nil)
