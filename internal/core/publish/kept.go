@@ -113,9 +113,12 @@ func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) [
 // decorator may have taken that metadata from the context, which is not saved. If a payload has changed, the metadata
 // may describe the changed payload, and is left out.
 func WithAddedMetadata(messages, given []*message.Message) []*message.Message {
-	copies := Copy(messages)
+	copies := make([]*message.Message, len(messages))
 
-	for i, msg := range copies {
+	for i := range messages {
+		msg := messages[i].CopyWithContext() // shares the payload, which no publisher gets
+		copies[i] = msg
+
 		if bytes.Equal(msg.Payload, given[i].Payload) {
 			maps.Copy(msg.Metadata, given[i].Metadata)
 			maps.Copy(msg.Metadata, messages[i].Metadata) // existing keys keep their original values

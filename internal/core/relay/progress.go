@@ -35,6 +35,10 @@ type progress struct {
 
 	left      wire.Outputs // the messages that must stay saved; the slices are replaced, but never changed in place
 	lastError string
+	stored    shape // of the outputs in the database
+	largest   int   // the size of the largest delivery, in bytes
+
+	hasInboxSubscriber bool // the latest delivery came from a subscriber of the inbox
 
 	turn     chan struct{} // closed when the delivery that is publishing has finished; nil if none is
 	handover *handover     // nil unless the router has the returned messages
@@ -65,7 +69,7 @@ func newProgress(outputs wire.Outputs) *progress {
 		}
 	}
 
-	return &progress{left: outputs}
+	return &progress{left: outputs, stored: shapeOf(outputs)}
 }
 
 // noteCall records that a call of a publisher begins.

@@ -9,6 +9,7 @@
 //	turn.go      the deliveries of an event publish one at a time
 //	handover.go  what the router's answer says about the returned messages
 //	save.go      writes the progress a few times a second, for all events at once
+//	memory.go    bounds the payloads that the progress keeps
 //	resend.go    Inbox.Run publishes the messages for which no delivery comes
 //	owner.go     which process does that
 //	blocks.go    which messages wait behind a failed message
@@ -27,6 +28,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -53,6 +55,9 @@ type Relay struct {
 	saving       sync.Mutex // held during Save, and guards failingSince and warned
 	failingSince time.Time
 	warned       bool
+
+	trimming  sync.Mutex   // held during trim
+	untrimmed atomic.Int64 // the bytes that deliveries have left behind since the last trim
 }
 
 // Publish is called after an event's commit, and again for each duplicate that finds saved outputs. It takes three

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -28,4 +30,19 @@ func Row(o wire.Outputs) store.Outputs {
 	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
 
 	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.HasStamp()}
+}
+
+// shape tells the versions of one commit's outputs apart without reading their payloads. Outputs change only by losing
+// calls, by a failure of the returned messages, and by gaining metadata.
+type shape struct {
+	kept, returned, metadata int
+	isRouted, returnedFailed bool
+}
+
+func shapeOf(o wire.Outputs) shape {
+	s := shape{kept: len(o.Kept), returned: len(o.Returned), isRouted: o.Routed != nil}
+	s.returnedFailed = o.ReturnedFailed && len(o.Returned) > 0
+	eachMessage(o, func(msg *message.Message) { s.metadata += len(msg.Metadata) })
+
+	return s
 }

@@ -47,6 +47,7 @@ type change struct {
 	shard     *store.DB
 	left      wire.Outputs
 	lastError string
+	stored    shape
 }
 
 // saveAndRepeat runs on a timer, as long as there is any progress.
@@ -128,7 +129,7 @@ func (r *Relay) unsavedChanges() (changes []change) {
 		if p.saved != p.changes && !isEarly {
 			changes = append(changes, change{
 				progress: p, number: p.changes,
-				event: p.event, shard: p.shard, left: p.left, lastError: p.lastError,
+				event: p.event, shard: p.shard, left: p.left, lastError: p.lastError, stored: p.stored,
 			})
 		}
 	}
@@ -201,7 +202,7 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 				c.lastError = identity.ASCII(c.lastError)
 			}
 
-			if err := shard.Ledger.ReplaceOutputs(ctx, tx, c.event.Key, Row(c.left), c.lastError); err != nil {
+			if err := c.update(ctx, shard, tx); err != nil {
 				return err
 			}
 		}
@@ -210,6 +211,15 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 	})
 
 	return errors.Join(deleteErr, replaceErr)
+}
+
+// update changes an unfinished row. It sends the messages to the database only if they have changed.
+func (c change) update(ctx context.Context, shard *store.DB, tx *store.Tx) error {
+	if shapeOf(c.left) == c.stored {
+		return shard.Ledger.SetOutputsError(ctx, tx, store.OutputsID{Key: c.event.Key, Stamp: c.left.Stamp}, c.lastError)
+	}
+
+	return shard.Ledger.ReplaceOutputs(ctx, tx, c.event.Key, Row(c.left), c.lastError)
 }
 
 // rowsOf returns the rows to delete. It includes the copies under former identities, which have the stamp of their
@@ -241,6 +251,7 @@ func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, s
 	now := time.Now()
 	for _, c := range changes {
 		c.progress.saved = c.number
+		c.progress.stored = shapeOf(c.left)
 		c.progress.usedAt = now
 	}
 

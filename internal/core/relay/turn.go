@@ -121,6 +121,8 @@ func (p *progress) beginTurn(d Delivery, callLimit time.Duration) {
 	p.shard = d.shard
 	p.turn = make(chan struct{})
 	p.withheld = false
+	p.hasInboxSubscriber = d.hasInboxSubscriber()
+	p.largest = max(p.largest, d.size())
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
 	p.noteCall(callLimit)
 	p.turnAt = p.calledAt
@@ -132,6 +134,8 @@ func (r *Relay) endTurn(p *progress) {
 		close(p.turn)
 		p.turn = nil
 	})
+
+	r.limitMemory(p)
 }
 
 // isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer

@@ -32,6 +32,12 @@ func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, 
 // stampOfOutputs is the stamp of a row o.
 const stampOfOutputs = `COALESCE((SELECT w.stamp FROM {waiting} AS w WHERE w.key = o.key), 0)`
 
+// SetOutputsError changes the last error of a row of outputs, if the row still has the stamp.
+func (Engine) SetOutputsError(ctx context.Context, tx *store.Tx, row store.OutputsID, lastError string) error {
+	return tx.Run(ctx, `UPDATE {waiting} SET last_error = NULLIF(?3, '') WHERE key = ?1 AND stamp = ?2`,
+		row.Key[:], row.Stamp, lastError)
+}
+
 // ReplaceOutputs changes an event's row of outputs, if the row still has the stamp of o.
 func (Engine) ReplaceOutputs(
 	ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs, lastError string,

@@ -61,6 +61,7 @@ func TestLookupsOfOutputs(t *testing.T) {
 				check("finding", err)
 				_, err = s.Upkeep.Purge(ctx, tx, keys, store.Time(time.Now().Add(time.Hour).UnixMicro()))
 				check("purging", err)
+				check("noting an error", s.Ledger.SetOutputsError(ctx, tx, store.OutputsID{Key: keys[0]}, "down"))
 				check("replacing", s.Ledger.ReplaceOutputs(ctx, tx, keys[0], row, "down"))
 				check("deleting", s.Ledger.DeleteOutputs(ctx, tx, sent))
 

@@ -1,6 +1,7 @@
 package upkeep_test
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"testing"
@@ -143,6 +144,16 @@ func TestOutputStatements(t *testing.T) {
 			OutputsID: store.OutputsID{Key: keyOf("e1"), Stamp: stamp}, Event: identity.Event{Consumer: billing, ID: "e1"},
 			Since: first[0].Since, LastError: "still down ☃",
 		}})
+
+		require.OK(t, o.Write(t.Context(), func(tx *store.Tx) error {
+			return errors.Join(
+				o.Ledger.SetOutputsError(t.Context(), tx, store.OutputsID{Key: keyOf("e1"), Stamp: stamp}, "refused"),
+				o.Ledger.SetOutputsError(t.Context(), tx, store.OutputsID{Key: keyOf("e1"), Stamp: otherStamp}, "late"),
+				o.Ledger.SetOutputsError(t.Context(), tx, store.OutputsID{Key: keyOf("e2"), Stamp: stamp}, "of another event"))
+		}))
+
+		_, waiting = o.read(t, "e1")
+		require.Equal(t, "the error alone", waiting[0].LastError, "refused")
 
 		o.store(t, "e1", store.Outputs{Encoded: []byte("c"), Stamp: otherStamp, Waits: true})
 		_, waiting = o.read(t, "e1")
