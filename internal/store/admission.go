@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -24,7 +25,7 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 		return Admission{}, err
 	}
 
-	admission := Admission{db: db, counted: counted}
+	admission := Admission{db: db, line: a.Line, counted: counted}
 	if a.Timeout == 0 {
 		return admission, nil
 	}
@@ -47,11 +48,38 @@ type Applicant struct {
 	Context  context.Context // the message's context; its end limits the wait
 	ShardKey ShardKey
 	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
+
+	Consumer string
+	Line     LineName
+}
+
+// OpenLine announces a handler before its first transaction, so that the pool's other handlers leave a place for it.
+func (db *DB) OpenLine(name LineName) {
+	db.gate.update(db.Pool.DB, func() { db.gate.queue.tidy(db.gate.queue.lineOf(name)) })
+}
+
+// ExpectHandler is like OpenLine, for a handler whose name only its first message reveals. The caller passes the
+// context of each message to noteArrival.
+func (db *DB) ExpectHandler() (noteArrival func(context.Context)) {
+	db.gate.queue.expected.Add(1)
+
+	var first sync.Once
+
+	return func(ctx context.Context) {
+		first.Do(func() {
+			if name := LineOf(ctx, ""); name.Handler != "" {
+				db.OpenLine(name)
+			}
+
+			db.gate.queue.expected.Add(-1)
+		})
+	}
 }
 
 // Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
+	line     LineName
 	counted  bool        // the gate counts this handler, and must be told when it leaves
 	deadline time.Time   // when the applicant's timeout expires, or zero
 	expiry   *time.Timer // ends the admission at the deadline, or nil
@@ -66,13 +94,16 @@ var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", err
 // The gate does not queue handlers for SQLite's write lock: they would pass the lock on without a gap, and starve the
 // other writers, which poll for it.
 func (db *DB) termsFor(a Applicant) terms {
+	t := terms{line: a.Line, onQueueing: func() { db.logQueueing(a.Consumer) }}
 	if a.Timeout == 0 {
-		return terms{}
+		return t
 	}
 
 	// checkHealth waits up to two probe timeouts for its lock, and then runs one probe.
 	longestHealthCheck := 3 * db.Timing.ProbeTimeout
-	t := terms{patience: a.Timeout + longestHealthCheck, cancelled: a.Context.Done(), timeout: a.Timeout}
+	t.patience = a.Timeout + longestHealthCheck
+	t.cancelled = a.Context.Done()
+	t.timeout = a.Timeout
 
 	size := db.Pool.Stats().MaxOpenConnections
 	if size < SmallestSharedPool {
@@ -166,9 +197,9 @@ func (a Admission) leave() {
 	switch {
 	case !a.counted: // the handler has no place at the gate to give up
 	case timedOut:
-		a.db.gate.expel(a.db.Pool.DB)
+		a.db.gate.expel(a.db.Pool.DB, a.line)
 	default:
-		a.db.gate.leave(a.db.Pool.DB)
+		a.db.gate.leave(a.db.Pool.DB, a.line)
 	}
 }
 

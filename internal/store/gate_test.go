@@ -54,7 +54,7 @@ func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 				t.Fatal("a handler has taken the last connection")
 			}
 
-			if g.leave(pool); <-entered != want {
+			if g.leave(pool, LineName{}); <-entered != want {
 				t.Fatalf("handler %d was overtaken", want)
 			}
 		}
@@ -77,7 +77,7 @@ func TestGateKeepsNoPlaceForANestedOrCancelledHandler(t *testing.T) {
 		t.Errorf("cancelled: enter = %t, %v", admitted, err)
 	}
 
-	g.leave(pool)
+	g.leave(pool, LineName{})
 
 	if admitted, err := g.enter(ctx, pool, terms{}, notNested); !admitted || err != nil {
 		t.Errorf("after a handler has left: enter = %t, %v", admitted, err)
@@ -90,7 +90,7 @@ func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 	const timeout, patience = 10 * time.Second, time.Minute
 
 	for name, c := range map[string]struct {
-		leave     func(*gate, *sql.DB) // after a second
+		leave     func(*gate, *sql.DB, LineName) // after a second
 		cancelled bool
 		want      time.Duration
 	}{
@@ -105,7 +105,7 @@ func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 			go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
 
 			synctest.Wait()
-			time.AfterFunc(time.Second, func() { c.leave(g, pool) })
+			time.AfterFunc(time.Second, func() { c.leave(g, pool, LineName{}) })
 
 			cancelled := make(chan struct{})
 			if c.cancelled {
@@ -129,6 +129,7 @@ func TestGateHasRoom(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		gate      *gate
+		heldSince time.Time
 		inUse     int
 		contended bool
 		want      bool
@@ -139,12 +140,13 @@ func TestGateHasRoom(t *testing.T) {
 		"not while the last connection is borrowed": {gate: &gate{admitted: 1}, inUse: 5},
 		"always for one handler":                    {gate: &gate{}, inUse: 4, want: true},
 		"in a saturated pool":                       {gate: &gate{admitted: 1}, inUse: 5, contended: true, want: true},
-		"after a long wait for other users":         {gate: &gate{admitted: 1, heldSince: longAgo}, inUse: 4, want: true},
-		"never for the whole pool":                  {gate: &gate{admitted: 4, heldSince: longAgo}, inUse: 5, contended: true},
+		"after a long wait for other users":         {gate: &gate{admitted: 1}, heldSince: longAgo, inUse: 4, want: true},
+		"never for the whole pool":                  {gate: &gate{admitted: 4}, heldSince: longAgo, inUse: 5, contended: true},
 		"not above a temporary limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: soon}, inUse: 2},
 		"after the end of that limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: longAgo}, inUse: 2, want: true},
 	} {
-		if got := c.gate.hasRoom(nil, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
+		l := &line{waiters: make([]waiter, 1), heldSince: c.heldSince}
+		if got := c.gate.hasRoom(nil, l, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

@@ -114,7 +114,7 @@ func (db *DB) IsPoolFull() bool {
 	db.gate.mu.Lock()
 	defer db.gate.mu.Unlock()
 
-	return len(db.gate.waiting) > 0 || isFull(db.Pool.Stats())
+	return !db.gate.queue.isEmpty() || isFull(db.Pool.Stats())
 }
 
 // isFull reports whether the pool has reached its limit of connections in use.

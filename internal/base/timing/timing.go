@@ -39,8 +39,11 @@ type Durations struct {
 	// it.
 	Throttle time.Duration
 	// Reserve is how long a step of inbox.Once waits for a second connection. If all handlers need one, the pool may
-	// have none left. Reserve also limits how long the next handler waits rather than take the pool's last connection.
+	// have none left. Reserve also limits how long the next handler waits rather than take the pool's last connection,
+	// and how long other handlers overtake it.
 	Reserve time.Duration
+	// Queueing is how long a handler's messages must keep waiting for connections before the inbox says so.
+	Queueing time.Duration
 	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the
 	// handler.
 	Step time.Duration
@@ -115,6 +118,7 @@ func Default() Durations {
 		Slot:            5 * time.Second,
 		Throttle:        5 * time.Second,
 		Reserve:         5 * time.Second,
+		Queueing:        time.Minute,
 		Step:            10 * time.Second,
 		Idle:            time.Minute,
 		Resume:          time.Second,

@@ -1,0 +1,130 @@
+package store
+
+import (
+	"database/sql"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+)
+
+// crowd is the handlers at one gate, in a synctest bubble.
+type crowd struct {
+	t    *testing.T
+	pool *sql.DB
+	gate gate
+}
+
+func inCrowd(t *testing.T, poolSize int, test func(c *crowd)) {
+	t.Helper()
+
+	synctest.Test(t, func(t *testing.T) {
+		c := &crowd{t: t, pool: sql.OpenDB(noConnector{})}
+		defer c.pool.Close()
+
+		c.pool.SetMaxOpenConns(poolSize)
+		test(c)
+	})
+}
+
+func (c *crowd) arrive(handler string, messages int) {
+	for range messages {
+		go func() {
+			if counted, _ := c.gate.enter(c.t.Context(), c.pool, terms{line: LineName{Handler: handler}}, notNested); counted {
+				c.gate.connected(c.pool)
+			}
+		}()
+
+		synctest.Wait()
+	}
+}
+
+func (c *crowd) leave(handler string) {
+	c.gate.leave(c.pool, LineName{Handler: handler})
+	synctest.Wait()
+}
+
+func (c *crowd) expect(handler string, places int) {
+	c.t.Helper()
+
+	c.gate.mu.Lock()
+	defer c.gate.mu.Unlock()
+
+	if got := c.gate.queue.lineOf(LineName{Handler: handler}).admitted; got != places {
+		c.t.Errorf("%s has %d places, want %d", handler, got, places)
+	}
+}
+
+func TestALoneHandlerGetsAllPlacesAndThenSharesThem(t *testing.T) {
+	t.Parallel()
+
+	inCrowd(t, 9, func(c *crowd) {
+		c.arrive("first", 30)
+		c.expect("first", 8)
+		c.arrive("second", 30)
+
+		for range 8 {
+			c.leave("first")
+		}
+
+		c.expect("first", 4)
+		c.expect("second", 4)
+	})
+}
+
+func TestASmallPoolKeepsAPlaceOnlyBriefly(t *testing.T) {
+	t.Parallel()
+
+	inCrowd(t, 3, func(c *crowd) {
+		c.arrive("quick", 1)
+		c.arrive("busy", 10)
+		c.leave("quick")
+		c.leave("busy")
+		c.expect("busy", 1)
+
+		time.Sleep(linger + gatePoll)
+		c.expect("busy", 2)
+	})
+}
+
+func TestAHungTransactionDoesNotStopItsHandlerBesideABacklog(t *testing.T) {
+	t.Parallel()
+
+	inCrowd(t, 3, func(c *crowd) {
+		c.arrive("hung", 1)
+		c.arrive("busy", 10)
+		c.arrive("hung", 1)
+		c.leave("busy")
+		c.expect("hung", 1)
+
+		time.Sleep(timing.Default().Reserve)
+		c.leave("busy")
+		c.expect("hung", 2)
+	})
+}
+
+func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
+	t.Parallel()
+
+	var q turns
+
+	for i := range 10_000 {
+		q.add(waiter{terms: terms{line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{})})
+	}
+
+	for i := 0; !q.isEmpty(); i++ {
+		l := q.smallest()
+		if l.name.Handler != strconv.Itoa(i) {
+			t.Fatalf("handler %s has turn %d", l.name.Handler, i)
+		}
+
+		q.admit(l)
+		q.release(l.name)
+	}
+
+	if len(q.lines) > maxIdleLines {
+		t.Errorf("%d lines are remembered", len(q.lines))
+	}
+}
