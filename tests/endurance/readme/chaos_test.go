@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -40,6 +41,11 @@ var faults = []fault{
 		defer f.toBroker.Unplug()()
 
 		last()
+	}},
+	{"refusing topic", func(f *fleet, last func()) {
+		require.OK(f.t, os.WriteFile(f.spec.Refusal, nil, 0o600))
+		last()
+		require.OK(f.t, os.Remove(f.spec.Refusal))
 	}},
 	{"SIGKILL", func(f *fleet, _ func()) {
 		f.kill()
@@ -127,6 +133,7 @@ const (
 	interval = 50 * time.Millisecond
 	// maxBacklog pauses the producer, because some of Watermill's subscribers handle only one message at a time.
 	maxBacklog = 100
+	burst      = 3 * poolSize
 )
 
 var kinds = append(slices.Repeat([]string{healthy, healthy, healthy, flaky}, 10), declined, panics, cancels)
@@ -144,9 +151,17 @@ func startProducer(f *fleet) *producer {
 
 	producing.Go(func() {
 		for n := 0; ctx.Err() == nil; <-time.After(interval) {
-			if n-len(f.receipts())-len(f.poisoned()) < maxBacklog {
+			if n-len(f.receipts())-len(f.failed()) < maxBacklog {
 				p.publish(f, "orders", fmt.Sprintf("%s-%d", kinds[n%len(kinds)], n), n%10 == 0)
 				n++
+			}
+		}
+	})
+
+	producing.Go(func() { // bursts for the busy handler
+		for n := 0; ctx.Err() == nil; <-time.After(time.Second) {
+			for done := len(f.reported()); n-done < burst; n++ {
+				p.publish(f, "reports", fmt.Sprintf("%s-%d", report, n), false)
 			}
 		}
 	})

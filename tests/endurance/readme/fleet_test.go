@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,8 +33,8 @@ type fleet struct {
 
 	toDatabase, toBroker *wire.Wire // only the instances use them
 
-	producer           message.Publisher
-	receipts, poisoned func() []*message.Message
+	producer                     message.Publisher
+	receipts, reported, poisoned func() []*message.Message
 }
 
 var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
@@ -62,9 +63,11 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 		Table:        f.db.Inbox(),
 		Prefix:       "readme-" + watermill.NewShortUUID() + "-",
 		InsertEffect: f.db.InsertEffect(),
+		Refusal:      filepath.Join(t.TempDir(), "refusal"),
 		Log:          filepath.Join(t.TempDir(), "log"),
 	}
 	f.spec.Client.provision(t, f.spec.Prefix+"orders")
+	f.spec.Client.provision(t, f.spec.Prefix+"reports")
 	t.Cleanup(f.showLogOfFailure)
 
 	f.producer, err = direct.newPublisher()
@@ -72,6 +75,7 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	t.Cleanup(func() { require.OK(t, f.producer.Close()) })
 
 	f.receipts = collect(t, direct, f.spec.Prefix+"receipts")
+	f.reported = collect(t, direct, f.spec.Prefix+"reported")
 	f.poisoned = collect(t, direct, f.spec.Prefix+"poison")
 
 	return f
@@ -139,12 +143,20 @@ func byEvent(messages []*message.Message) map[string]map[string]*message.Message
 	return events
 }
 
+// failed returns the poisoned messages, without the committed events whose receipts were refused. Those are poisoned as
+// on plain Watermill, and their receipts must go out later.
+func (f *fleet) failed() []*message.Message {
+	return slices.DeleteFunc(f.poisoned(), func(msg *message.Message) bool {
+		return strings.Contains(reasonOf(msg), errUnauthorized.Error())
+	})
+}
+
 // awaitOutcomes waits until each event has a receipt or is poisoned.
 func (f *fleet) awaitOutcomes(ids []string) {
 	f.t.Helper()
 
 	for began := time.Now(); len(ids) > 0; <-time.After(200 * time.Millisecond) {
-		done := byEvent(append(f.receipts(), f.poisoned()...))
+		done := byEvent(slices.Concat(f.receipts(), f.reported(), f.failed()))
 		for len(ids) > 0 && done[ids[0]] != nil {
 			ids = ids[1:]
 			began = time.Now()
@@ -171,7 +183,7 @@ func (f *fleet) account(ids []string) {
 		f.stop()
 	}
 
-	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(f.receipts()), byEvent(f.poisoned())
+	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(append(f.receipts(), f.reported()...)), byEvent(f.failed())
 	wrong := 0
 
 	for _, id := range ids {

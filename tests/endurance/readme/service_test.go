@@ -26,6 +26,7 @@ const (
 	declined = "declined" // always fails
 	panics   = "panics"   // always panics
 	cancels  = "cancels"  // always returns its own context.Canceled
+	report   = "report"   // goes to the busy handler, whose receipts the broker may refuse
 )
 
 func kindOf(id string) string {
@@ -46,6 +47,7 @@ type instanceSpec struct {
 	DSN, Table   string
 	Prefix       string // of the topics
 	InsertEffect string
+	Refusal      string // while this file exists, the topic "reported" refuses messages
 	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
@@ -76,11 +78,12 @@ func serve(spec instanceSpec) error {
 	db.SetMaxIdleConns(poolSize)
 
 	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(14*24*time.Hour)))
-	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", publisher))}
+	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
 	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(time.Minute))
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
+	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
 
 	go func() {
 		<-router.Running()
@@ -103,6 +106,23 @@ const (
 	retryPause = 50 * time.Millisecond
 )
 
+// refusing is a publisher whose user can lose the permission for a topic.
+type refusing struct {
+	message.Publisher
+
+	spec instanceSpec
+}
+
+var errUnauthorized = errors.New("the topic is not authorized")
+
+func (r refusing) Publish(topic string, messages ...*message.Message) error {
+	if _, err := os.Stat(r.spec.Refusal); err == nil && topic == r.spec.Prefix+"reported" {
+		return errUnauthorized
+	}
+
+	return r.Publisher.Publish(topic, messages...)
+}
+
 type callsKey struct{}
 
 // countCalls lets a handler count its calls for one delivery.
@@ -120,15 +140,28 @@ type handlers struct {
 	events message.Publisher
 }
 
-func (h *handlers) charge(msg *message.Message) error {
-	ctx := msg.Context()
-
-	if _, err := h.db.ExecContext(ctx, h.spec.InsertEffect, msg.UUID); err != nil {
+// record writes an event's effect, and publishes its receipt.
+func (h *handlers) record(msg *message.Message, topic string) error {
+	if _, err := h.db.ExecContext(msg.Context(), h.spec.InsertEffect, msg.UUID); err != nil {
 		return err
 	}
 
-	receipt := message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload)
-	if err := h.events.Publish(h.spec.Prefix+"receipts", receipt); err != nil {
+	return h.events.Publish(h.spec.Prefix+topic, message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload))
+}
+
+// report is the busy handler. Behind a preset, it has more messages in flight than the pool has connections.
+func (h *handlers) report(msg *message.Message) error {
+	if err := h.record(msg, "reported"); err != nil {
+		return err
+	}
+
+	return callService(msg.Context(), 200*time.Millisecond)
+}
+
+func (h *handlers) charge(msg *message.Message) error {
+	ctx := msg.Context()
+
+	if err := h.record(msg, "receipts"); err != nil {
 		return err
 	}
 
