@@ -63,6 +63,7 @@ func (s *Subscription) dispatch() {
 		}
 
 		if ticket := e.ticket; ticket != ordering.Unordered {
+			ticket.HasChosenKey = s.opts.OrderingKey != nil
 			ctx = ticket.NewContext(ctx, msg, func() { s.dispatchNext(e.key, ticket) })
 		}
 
