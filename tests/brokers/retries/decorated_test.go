@@ -90,10 +90,11 @@ func TestASubscriberWarnsOfAnIgnoredOrderingKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			topic, log := watermill.NewShortUUID(), fixture.NewLog()
+			topic := watermill.NewShortUUID()
 			db := testdb.OpenWithEffects(t, testdb.Default())
 			preset, publisher := connectKeyed(t, c.server, topic)
-			storeDecorated(t, fixture.New(t, db, inbox.WithLogger(log)), preset, topic, c.opts...)
+			s := fixture.New(t, db)
+			storeDecorated(t, s, preset, topic, c.opts...)
 
 			for _, id := range []string{"e1", "e2"} {
 				msg := message.NewMessage(id, nil)
@@ -102,7 +103,7 @@ func TestASubscriberWarnsOfAnIgnoredOrderingKey(t *testing.T) {
 			}
 
 			require.Eventually(t, "both events", func() bool { return len(db.Effects(t)) == 2 })
-			require.Equal(t, "warnings", log.Count("without their preset's ordering key"), c.warnings)
+			require.Equal(t, "warnings", s.Log.Count("without their preset's ordering key"), c.warnings)
 		})
 	}
 }
