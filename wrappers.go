@@ -15,13 +15,15 @@ import (
 // The errors of these messages skip the poison queue, so the router nacks them:
 //
 //   - The subscriber has cancelled the message's context, as in a shutdown, a rebalance or a lost connection.
-//   - The handler has committed, but [Inbox.Publisher] cannot reach its broker.
+//   - The handler has committed, but [Inbox.Publisher] cannot reach its broker. This applies for 25 minutes.
 //   - The inbox retries the message, under [Inbox.AddHandler] or [Inbox.Subscriber]. See [WithPoisonQueue].
 //
 // All other errors are poisoned, including timeouts, a handler's own context.Canceled, and the panics that a later
-// Recoverer reports. If a subscriber cancels a message's handler three times in one process, as the ack deadline of
-// watermill-nats does with a handler that hangs, the next delivery is poisoned. Waiting for the database does not
-// count. A GoChannel loses its messages in a shutdown, so only the last rule of the list applies to it.
+// Recoverer reports. A GoChannel loses its messages in a shutdown, so only the last rule of the list applies to it.
+//
+// A message is also poisoned once its subscriber has cancelled the running handler three times in one process, as the
+// ack deadline of watermill-nats does with a handler that hangs. Waiting for the database does not count. A broker with
+// a low delivery limit can drop such a message before that, so leave MaxDeliver unset.
 //
 // poisonQueue is called after the handler has failed, so it must not prepare the message or recover panics.
 func FailuresOnly(poisonQueue message.HandlerMiddleware) message.HandlerMiddleware {

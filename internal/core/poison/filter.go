@@ -8,8 +8,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 const (
@@ -30,6 +32,7 @@ type filter struct {
 	queue   message.HandlerFunc // the poison queue around replay
 
 	overruns, staleArrivals tally
+	disconnections          streak
 }
 
 // FailuresOnly implements inbox.FailuresOnly for one handler.
@@ -52,7 +55,7 @@ func (f *filter) handle(msg *message.Message) ([]*message.Message, error) {
 		return f.queue(msg)
 	}
 
-	// The subscriber ignores an ack after its deadline, so only a new delivery can settle the message.
+	// The subscriber has ignored the poison queue's ack after the last overrun, so this delivery settles the message.
 	if ctx.Err() == nil && f.overruns.take(msg, maxOverruns) {
 		return f.poison(msg, nil, errOverrun)
 	}
@@ -71,8 +74,10 @@ func (f *filter) handle(msg *message.Message) ([]*message.Message, error) {
 // could repeat for ever.
 func (f *filter) isInterrupted(d *Delivery, err error) bool {
 	switch {
+	case routed.IsAcked(d.msg): // the ack has ended the context, and no redelivery will come
+		return false
 	case d.Err() == nil:
-		return publish.IsDisconnection(err)
+		return publish.IsDisconnection(err) && f.disconnections.extend() < store.LongestHold
 	case d.wasEnded:
 		f.staleArrivals.add(d.msg)
 
@@ -82,9 +87,7 @@ func (f *filter) isInterrupted(d *Delivery, err error) bool {
 	case errors.Is(d.Err(), context.DeadlineExceeded):
 		return false
 	default:
-		f.overruns.add(d.msg)
-
-		return true
+		return f.overruns.add(d.msg) < maxOverruns
 	}
 }
 

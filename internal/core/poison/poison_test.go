@@ -1,13 +1,18 @@
 package poison
 
 import (
+	"context"
 	"errors"
+	"io"
 	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 func TestAPoisonQueueKeepsItsStateAndMayRetry(t *testing.T) {
@@ -67,6 +72,54 @@ func TestAFullTallyKeepsCountingAndLaterStartsAfresh(t *testing.T) {
 
 		if !counted.take(numbered(-2), 1) {
 			t.Error("old counts keep a new message out")
+		}
+	})
+}
+
+// swallow is a poison queue that takes every error.
+func swallow(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		outputs, _ := h(msg)
+
+		return outputs, nil
+	}
+}
+
+func TestAFailureAfterAnEarlyAckIsPoisoned(t *testing.T) {
+	t.Parallel()
+
+	ctx, cancel := context.WithCancel(t.Context())
+
+	h := FailuresOnly(swallow, func(msg *message.Message) ([]*message.Message, error) {
+		msg.Ack()
+		cancel()
+
+		return nil, errors.New("declined")
+	})
+
+	if _, err := h(message.NewMessageWithContext(ctx, "1", nil)); err != nil {
+		t.Errorf("the poison queue has not taken %v", err)
+	}
+}
+
+func TestTheWaitForABrokerEnds(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		h := FailuresOnly(swallow, func(*message.Message) ([]*message.Message, error) {
+			return nil, errors.Join(io.EOF, publish.ErrUnpublished)
+		})
+
+		for range 2 { // a later outage gets the whole time again
+			for waited := time.Duration(0); waited <= store.LongestHold; waited += time.Minute {
+				if _, err := h(message.NewMessage("1", nil)); (err == nil) != (waited == store.LongestHold) {
+					t.Fatalf("the error after %s is %v", waited, err)
+				}
+
+				time.Sleep(time.Minute)
+			}
+
+			time.Sleep(time.Hour)
 		}
 	})
 }

@@ -32,7 +32,8 @@ func keyOf(msg *message.Message) messageKey {
 	return messageKey{uuid: maphash.String(seed, msg.UUID), payload: maphash.Bytes(seed, msg.Payload)}
 }
 
-func (t *tally) add(msg *message.Message) {
+// add returns the message's new count, or 0 if the tally is full.
+func (t *tally) add(msg *message.Message) int {
 	key := keyOf(msg)
 
 	t.mu.Lock()
@@ -47,6 +48,8 @@ func (t *tally) add(msg *message.Message) {
 	if t.counts[key] > 0 || len(t.counts) < maxCounted {
 		t.counts[key]++
 	}
+
+	return t.counts[key]
 }
 
 // take reports whether a message's count has reached the limit, and then forgets the message.
@@ -66,4 +69,28 @@ func (t *tally) take(msg *message.Message, limit int) bool {
 	delete(t.counts, key)
 
 	return true
+}
+
+// streak measures for how long an error has kept occurring. It is safe for concurrent use.
+type streak struct {
+	mu          sync.Mutex
+	first, last time.Time
+}
+
+// maxStreakGap is longer than a delivery whose retries all wait for a publisher's timeout.
+const maxStreakGap = 10 * time.Minute
+
+// extend notes an occurrence, and returns the streak's length.
+func (s *streak) extend() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	now := time.Now()
+	if now.Sub(s.last) > maxStreakGap {
+		s.first = now
+	}
+
+	s.last = now
+
+	return now.Sub(s.first)
 }

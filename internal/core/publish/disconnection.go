@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/url"
 	"regexp"
 	"strings"
 )
@@ -27,6 +28,11 @@ var disconnections = regexp.MustCompile(strings.Join([]string{
 // error that is not recognised counts as the event's failure, as it does without the inbox.
 func IsDisconnection(err error) bool {
 	if !errors.Is(err, ErrUnpublished) || errors.Is(err, ErrRefused) {
+		return false
+	}
+
+	var httpErr *url.Error
+	if errors.As(err, &httpErr) { // each message may have its own server, as with webhooks
 		return false
 	}
 

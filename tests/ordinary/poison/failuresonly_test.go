@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/url"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -88,16 +89,16 @@ func TestAHandlerThatOutlastsEachAckDeadlineIsPoisoned(t *testing.T) {
 		return hang(msg)
 	})
 
-	for range 3 {
+	for _, copies := range []int{0, 0, 1} {
 		ctx, cancel := context.WithCancel(t.Context())
 		deadlines <- cancel
 
-		require.Equal(t, "acked after the cancellation", s.isAcked(ctx, t), false)
-		require.Equal(t, "poisoned", len(s.broker.messages()), 0)
+		require.Equal(t, "acked after the cancellation", s.isAcked(ctx, t), copies > 0)
+		require.Equal(t, "poisoned", len(s.broker.messages()), copies)
 	}
 
 	require.Equal(t, "the next delivery is acked", s.isAcked(t.Context(), t), true)
-	require.ErrorNames(t, errors.New(s.broker.await(t, 1)[0].Metadata.Get(middleware.ReasonForPoisonedKey)), "ack deadline")
+	require.ErrorNames(t, errors.New(s.broker.await(t, 2)[1].Metadata.Get(middleware.ReasonForPoisonedKey)), "ack deadline")
 }
 
 func TestAckDeadlinesInAnOutagePoisonNothing(t *testing.T) {
@@ -141,10 +142,11 @@ func TestACommittedEventWaitsForItsBroker(t *testing.T) {
 	t.Parallel()
 
 	for cause, isPoisoned := range map[error]bool{
-		errRefusedConnection:                 false,
-		errors.New("not connected to AMQP"):  false,
-		errors.New("message too large"):      true,
-		errors.New("the topic is forbidden"): true,
+		errRefusedConnection:                  false,
+		errors.New("not connected to AMQP"):   false,
+		&url.Error{Err: errRefusedConnection}: true,
+		errors.New("message too large"):       true,
+		errors.New("the topic is forbidden"):  true,
 	} {
 		t.Run(cause.Error(), func(t *testing.T) {
 			t.Parallel()
