@@ -11,12 +11,19 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// turns is a gate's queue, with a line for each of the service's handlers. The line with the fewest places goes next,
-// so that one handler's backlog does not delay the other handlers. gate.mu guards it.
+// turns is a gate's queue, with a line for each of the service's handlers. gate.mu guards it. Two rules keep one
+// handler's backlog from delaying the other handlers:
+//
+//   - The lines take turns. Preferring the line with the fewest places would starve a line with a hung transaction.
+//   - The last place is kept for a line that has none, see mustLeavePlace.
 type turns struct {
 	lines   map[LineName]*line
 	waiting list.List // the lines that have waiters; the front has waited longest for its turn
 	active  int       // the number of lines that have a place
+
+	// borrower is the line that has taken the kept place, or nil. Meanwhile one other line may have its turn before a
+	// new place is kept. Otherwise handlers with one message in flight could take every place that becomes free.
+	borrower *line
 
 	expected atomic.Int64 // handlers that have had no message yet; changed without the lock
 
@@ -41,7 +48,6 @@ type line struct {
 	waiters  []waiter // in order of arrival
 
 	position  *list.Element // in turns.waiting; nil without waiters
-	waitsFrom time.Time     // when the line began to wait for its next turn
 	heldSince time.Time     // since when the pool's other users have kept its first waiter out, or zero
 
 	queueing queueing
@@ -67,7 +73,6 @@ func (q *turns) add(w waiter) *line {
 
 	if l.position == nil {
 		l.position = q.waiting.PushBack(l)
-		l.waitsFrom = time.Now()
 	}
 
 	return l
@@ -78,23 +83,27 @@ func (q *turns) isEmpty() bool { return q.waiting.Len() == 0 }
 // oldest returns the line that has waited longest for its turn. The queue must not be empty.
 func (q *turns) oldest() *line { return q.waiting.Front().Value.(*line) }
 
-// smallest returns the waiting line with the fewest places. It stops at the first line without a place, so the pool's
-// size bounds its work. The queue must not be empty.
-func (q *turns) smallest() *line {
-	best := q.oldest()
-
-	for e := q.waiting.Front(); e != nil && best.admitted > 0; e = e.Next() {
-		if l := e.Value.(*line); l.admitted < best.admitted {
-			best = l
+// firstWithoutPlace returns the oldest waiting line that has no place, or nil. The pool's size bounds its work.
+func (q *turns) firstWithoutPlace() *line {
+	for e := q.waiting.Front(); e != nil; e = e.Next() {
+		if l := e.Value.(*line); l.admitted == 0 {
+			return l
 		}
 	}
 
-	return best
+	return nil
 }
 
 // admit gives a place to the first waiter of a line.
 func (q *turns) admit(l *line) {
 	close(l.waiters[0].turn)
+
+	switch {
+	case l.admitted > 0:
+		q.borrower = nil
+	case l != q.oldest():
+		q.borrower = l
+	}
 
 	if l.admitted == 0 {
 		q.active++
@@ -102,7 +111,6 @@ func (q *turns) admit(l *line) {
 
 	l.admitted++
 	l.waiters = l.waiters[1:]
-	l.waitsFrom = time.Now()
 	l.heldSince = time.Time{}
 
 	q.waiting.MoveToBack(l.position)
@@ -113,6 +121,10 @@ func (q *turns) admit(l *line) {
 func (q *turns) release(name LineName) {
 	l := q.lines[name]
 	l.admitted--
+
+	if l == q.borrower {
+		q.borrower = nil
+	}
 
 	if l.admitted == 0 {
 		q.active--
@@ -183,7 +195,7 @@ func (q *turns) spare(l *line, poolSize int) int {
 // message of a quick handler would wait for the end of a slow transaction, or for ever beside a hung handler.
 func (q *turns) mustLeavePlace(l *line, poolSize int) bool {
 	switch {
-	case l.admitted == 0:
+	case l.admitted == 0, q.borrower != nil && q.borrower != l:
 		return false
 	case poolSize >= smallestRoomyPool:
 		return len(q.lines) > q.active || q.expected.Load() > 0

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // crowd is the handlers at one gate, in a synctest bubble.
@@ -89,20 +87,34 @@ func TestASmallPoolKeepsAPlaceOnlyBriefly(t *testing.T) {
 	})
 }
 
-func TestAHungTransactionDoesNotStopItsHandlerBesideABacklog(t *testing.T) {
+func TestHungTransactionsDoNotStopTheirHandler(t *testing.T) {
 	t.Parallel()
 
-	inCrowd(t, 3, func(c *crowd) {
-		c.arrive("hung", 1)
-		c.arrive("busy", 10)
-		c.arrive("hung", 1)
-		c.leave("busy")
-		c.expect("hung", 1)
+	for name, others := range map[string][]string{
+		"beside a backlog":           {"busy", "busy", "busy", "busy", "busy", "busy"},
+		"beside sequential handlers": {"a", "b", "c", "d"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inCrowd(t, 10, func(c *crowd) {
+				c.arrive("hung", 5)
 
-		time.Sleep(timing.Default().Reserve)
-		c.leave("busy")
-		c.expect("hung", 2)
-	})
+				for _, other := range others {
+					c.arrive(other, 1)
+				}
+
+				c.arrive("hung", 1)
+				c.expect("hung", 5)
+
+				for _, other := range others[:2] {
+					c.leave(other)
+					c.arrive(other, 1)
+				}
+
+				c.expect("hung", 6)
+			})
+		})
+	}
 }
 
 func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
@@ -115,7 +127,7 @@ func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
 	}
 
 	for i := 0; !q.isEmpty(); i++ {
-		l := q.smallest()
+		l := q.oldest()
 		if l.name.Handler != strconv.Itoa(i) {
 			t.Fatalf("handler %s has turn %d", l.name.Handler, i)
 		}

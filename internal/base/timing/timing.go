@@ -39,8 +39,7 @@ type Durations struct {
 	// it.
 	Throttle time.Duration
 	// Reserve is how long a step of inbox.Once waits for a second connection. If all handlers need one, the pool may
-	// have none left. Reserve also limits how long the next handler waits rather than take the pool's last connection,
-	// and how long other handlers overtake it.
+	// have none left. Reserve also limits how long the next handler waits rather than take the pool's last connection.
 	Reserve time.Duration
 	// Queueing is how long a handler's messages must keep waiting for connections before the inbox says so.
 	Queueing time.Duration
