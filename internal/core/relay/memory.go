@@ -20,17 +20,25 @@ const (
 	trimEvery = 4 << 20
 )
 
-// limitMemory is called after a delivery's turn. It trims the memory if enough bytes have been added.
+// limitMemory is called after a delivery's turn. It trims the memory if enough bytes have been added. Only a failed
+// delivery or a resend waits for that, so that a slow save does not hold up healthy handlers.
 func (r *Relay) limitMemory(p *progress) {
-	var size int
+	r.mu.Lock()
+	size := p.size()
+	mustWait := p.lastError != "" || p.isResending
+	r.mu.Unlock()
 
-	r.withLock(func() { size = p.size() })
-
-	if size == 0 || r.untrimmed.Add(int64(size)) < trimEvery {
-		return
+	switch {
+	case size == 0 || r.untrimmed.Add(int64(size)) < trimEvery:
+	case mustWait:
+		r.trimming.Lock()
+		r.trimAndUnlock()
+	case r.trimming.TryLock():
+		go r.trimAndUnlock()
 	}
+}
 
-	r.trimming.Lock()
+func (r *Relay) trimAndUnlock() {
 	defer r.trimming.Unlock()
 
 	if r.untrimmed.Load() >= trimEvery { // otherwise another delivery has just trimmed
