@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -66,19 +67,21 @@ func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, caus
 	return poisoned
 }
 
-// maxQueuedCopies limits the poison copies that wait in memory for a slow publisher.
+// maxQueuedCopies limits the poison copies that wait for a slow publisher.
 const maxQueuedCopies = 256
 
 // maxQueueTime is half the time after which Inbox.Run of any process publishes a saved copy. sendPoisonCopies skips a
 // copy that is older than maxQueueTime and leaves it to Run, so that the copy is not published twice.
 const maxQueueTime = 15 * time.Second
 
-// queuedCopy is a saved poison copy that waits for the sender.
+// queuedCopy names a saved poison copy that waits for the sender. The sender reads the copy from the database, so that
+// the queue holds no payloads, and a copy that an operator has erased meanwhile is not published.
 type queuedCopy struct {
-	*queue.PoisonCopy
-
+	event   store.Event
 	savedAt time.Time
 }
+
+func (c queuedCopy) isOverdue() bool { return time.Since(c.savedAt) > maxQueueTime }
 
 // startPoisonSender starts the goroutine that publishes poison copies. stop waits for the queued copies, but not for a
 // publisher that hangs.
@@ -113,7 +116,7 @@ func (s *subscription) queuePoisonCopy(c *queue.PoisonCopy) {
 	}
 
 	select {
-	case s.poisonCopies <- queuedCopy{PoisonCopy: c, savedAt: time.Now()}:
+	case s.poisonCopies <- queuedCopy{event: c.Event, savedAt: time.Now()}:
 	default: // the channel is full; Inbox.Run publishes the saved copy later
 	}
 }
@@ -124,7 +127,16 @@ func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
 	for s.life.messages.Err() == nil {
 		select {
 		case c := <-s.poisonCopies:
-			s.publishPoisonCopy(c)
+			outputs, err := s.readPoisonCopy(c)
+
+			switch {
+			case err == nil:
+				s.publishPoisonCopy(c, outputs)
+			case s.life.isEnding():
+				return // each further copy would delay the shutdown again
+			default:
+				advice.ResendFailed.Log(s.host.Logger, err, c.event.LogFields())
+			}
 		case <-ending:
 			if len(s.poisonCopies) == 0 {
 				return
@@ -133,17 +145,44 @@ func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
 	}
 }
 
-func (s *subscription) publishPoisonCopy(c queuedCopy) {
-	if time.Since(c.savedAt) > maxQueueTime {
+// readPoisonCopy returns no outputs if the copy is overdue or no longer saved. It waits for the end of an outage,
+// except during a shutdown.
+func (s *subscription) readPoisonCopy(c queuedCopy) (wire.Outputs, error) {
+	if c.isOverdue() {
+		return wire.Outputs{}, nil
+	}
+
+	reading, cancel := context.WithCancel(s.life.messages)
+	defer cancel()
+
+	// A shutdown waits only briefly for a database that does not answer.
+	stop := context.AfterFunc(s.life.receiving, func() { time.AfterFunc(s.host.DB.Timing.ProbeTimeout, cancel) })
+	defer stop()
+
+	var record store.Record
+
+	read := func(ctx context.Context, shard *store.DB) error {
+		return shard.Read(ctx, func(tx *store.Tx) (err error) {
+			record, err = shard.Ledger.Record(ctx, tx, c.event.Key, store.WithOutputs)
+
+			return err
+		})
+	}
+
+	if err := onShard(s.life.receiving, reading, s.host.DB, []store.ShardKey{c.event.ShardKey}, read); err != nil {
+		return wire.Outputs{}, err
+	}
+
+	return wire.DecodeOutputs(record.Outputs)
+}
+
+func (s *subscription) publishPoisonCopy(c queuedCopy, outputs wire.Outputs) {
+	if outputs.IsEmpty() || c.isOverdue() { // the read may have waited for an outage
 		return
 	}
 
-	outputs, err := wire.DecodeOutputs(c.Outputs.Encoded)
-	if err == nil {
-		_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.Event, Outputs: outputs})
-	}
-
+	_, err := s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.event, Outputs: outputs})
 	if err != nil && !s.life.isEnding() {
-		advice.ResendFailed.Log(s.host.Logger, err, c.Event.LogFields())
+		advice.ResendFailed.Log(s.host.Logger, err, c.event.LogFields())
 	}
 }

@@ -1,0 +1,62 @@
+package stored_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// stalledTopic is a publisher that waits until the channel is closed.
+type stalledTopic chan struct{}
+
+func (s stalledTopic) Publish(string, ...*message.Message) error {
+	<-s
+
+	return nil
+}
+
+func (stalledTopic) Close() error { return nil }
+
+func TestQueuedPoisonCopies(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "do not hold up a shutdown in an outage", func(t *testing.T, db *testdb.DB) {
+		remote, line := db.ThroughWire(t)
+		remote.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = time.Hour, time.Hour })
+		ib := remote.New(t)
+
+		stalled := make(stalledTopic)
+		publisher, err := ib.Publisher("poison", stalled)
+		require.OK(t, err)
+
+		broker := running.NewBroker()
+		sub, err := ib.Subscriber(billing, broker, inbox.WithPoisonQueue(publisher, "poison"))
+		require.OK(t, err)
+
+		_, err = sub.Subscribe(t.Context(), orders)
+		require.OK(t, err)
+
+		for _, payload := range []string{"a", "b", "c"} { // a message without an id is a dead letter at once
+			broker.Deliver(t, message.NewMessage("", []byte(payload)))
+		}
+
+		plugIn := line.Unplug()
+		close(stalled)
+
+		closed := make(chan error, 1)
+		go func() { closed <- sub.Close() }()
+
+		require.OK(t, require.Await(t, "the shutdown", closed))
+		require.Equal(t, "saved copies", db.Count(t, "inbox_outputs"), 3)
+
+		plugIn()
+		require.OK(t, publisher.Close())
+	})
+}
