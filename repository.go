@@ -24,8 +24,8 @@ import (
 // ordered by ReceivedAt, and followed by events with unpublished outputs. Other listings are ordered by the time in the
 // event's key.
 //
-// Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
-// consistent snapshot. An error ends the iteration.
+// Entries reads pages of up to 20 events and 4 MiB, or 1,000 events with [Filter].Brief, so the result need not fit in
+// memory and is not a consistent snapshot. An error ends the iteration.
 //
 // Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an
 // index; anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.

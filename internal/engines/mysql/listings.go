@@ -96,6 +96,13 @@ func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size
 		size, keyList(keys))
 }
 
+// MessageSizes returns the lengths of encoded messages.
+func (Engine) MessageSizes(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.MessageSize, error) {
+	return store.Rows(ctx, tx, operator.ScanMessageSize,
+		`SELECT p.key, LENGTH(p.message)
+		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, keyList(keys))
+}
+
 // CountBehind counts the unfinished messages of each message's ordering key. It needs a query per key, because a
 // derived table with a limit cannot refer to an outer row.
 func (Engine) CountBehind(

@@ -120,6 +120,12 @@ func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size
 		`SELECT key, substring(message FOR $2::int) FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), size)
 }
 
+// MessageSizes returns the lengths of encoded messages.
+func (Engine) MessageSizes(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.MessageSize, error) {
+	return store.Rows(ctx, tx, operator.ScanMessageSize,
+		`SELECT key, octet_length(message) FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys))
+}
+
 // CountBehind counts the unfinished messages of each message's ordering key, up to limit.
 func (Engine) CountBehind(
 	ctx context.Context, tx *store.Tx, keys []identity.Key, limit int,

@@ -35,6 +35,8 @@ func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) e
 	switch {
 	case f.WithoutPayloads:
 		entries, err = o.Summarize(ctx, f.Keys)
+	case len(f.Keys) > 1 && !f.Brief:
+		return o.findEach(ctx, f.Keys, each)
 	case f.Keys != nil:
 		entries, err = o.Find(ctx, f.Keys, f.Brief)
 	case f.EventID != "":

@@ -18,6 +18,52 @@ func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (e
 	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
 }
 
+// findEach calls yield for the events that Find would return with their messages, until yield returns false. It reads
+// maxLoadedBytes at a time.
+func (o *Operator) findEach(ctx context.Context, keys []identity.Key, yield func(Entry) bool) error {
+	const brief = false
+
+	keys = withoutRepeats(keys)
+
+	sizes, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]MessageSize, error) {
+		return o.MessageSizes(ctx, tx, keys)
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, chunk := range chunkBySize(keys, sizes) {
+		entries, err := o.Find(ctx, chunk, brief)
+		if err != nil {
+			return err
+		}
+
+		for _, e := range entries {
+			if !yield(e) {
+				return nil
+			}
+		}
+	}
+
+	return nil
+}
+
+// withoutRepeats keeps the last occurrence of each key, which is where sortLike puts its entry.
+func withoutRepeats(keys []identity.Key) (distinct []identity.Key) {
+	seen := make(store.Keys)
+
+	for _, key := range slices.Backward(keys) {
+		if !seen[key] {
+			seen[key] = true
+			distinct = append(distinct, key)
+		}
+	}
+
+	slices.Reverse(distinct)
+
+	return distinct
+}
+
 // FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their
 // messages. A UUID also matches in lower or upper case. If a consumer and source have an exact match, their other
 // spellings are left out.

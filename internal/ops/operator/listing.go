@@ -82,7 +82,7 @@ type pager struct {
 
 // fill reads pages until there is an unread entry or the listing ends.
 func (p *pager) fill(ctx context.Context) error {
-	size := 20 // pages with messages are small, since one message may have 256 MB
+	size := 20
 	if p.brief {
 		size = 1000
 	}
@@ -91,10 +91,17 @@ func (p *pager) fill(ctx context.Context) error {
 		var (
 			page    []store.Position
 			entries []Entry
+			listed  int // the length of the page before trimming
 		)
 
 		err := p.shard.Read(ctx, func(tx *store.Tx) (err error) {
 			page, err = p.readPage(ctx, tx, size)
+			listed = len(page)
+
+			if err == nil && !p.brief {
+				page, err = For(p.shard).TrimPage(ctx, tx, page)
+			}
+
 			if err == nil {
 				entries, err = For(p.shard).entriesOf(ctx, tx, KeysOf(page), !p.brief)
 			}
@@ -115,7 +122,7 @@ func (p *pager) fill(ctx context.Context) error {
 			}
 		}
 
-		p.ended = len(page) < size
+		p.ended = listed < size && len(page) == listed
 	}
 
 	return nil

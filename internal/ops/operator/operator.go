@@ -68,6 +68,8 @@ type Statements interface {
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
 	// Heads returns the first bytes of encoded messages, in any order.
 	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
+	// MessageSizes returns the lengths of encoded messages, in any order.
+	MessageSizes(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]MessageSize, error)
 	// CountBehind counts, for each dead letter, the messages that share its ordering key and are not dead, up to a
 	// limit.
 	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)

@@ -208,9 +208,9 @@ func (o *Operator) readMatches(
 	filter := Filter{State: s.State, Consumer: s.Consumer}
 	needsMessages := place.hasMessages() && len(s.Payload) > 0
 
-	// Size the chunks so that about maxScannedBytes of messages are loaded at once.
+	// Size the chunks so that about maxLoadedBytes of messages are loaded at once.
 	keys, largestRow := s.possibleMatches(place, page)
-	chunkSize := max(maxScannedBytes/largestRow, 1)
+	chunkSize := max(maxLoadedBytes/largestRow, 1)
 
 	for chunk := range slices.Chunk(keys, chunkSize) {
 		if len(matches) >= wanted {

@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// maxDead is the most dead letters in one batch. It is small because, with an archive, dead letters are read with their
-// payloads, which may have 256 MB each.
+// maxDead is the most dead letters in one batch. An archive gets their payloads, so its batches are also limited in
+// bytes.
 const maxDead = 20
 
 // discardDead is one pass of the duty that discards dead letters which are older than their retention. Their events
@@ -28,9 +28,10 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 	for {
 		var (
-			start  = time.Now()
-			before store.Time       // messages that became dead letters earlier have expired
-			dead   []store.Position // the batch's expired dead letters, including the blocking ones
+			start   = time.Now()
+			before  store.Time       // messages that became dead letters earlier have expired
+			dead    []store.Position // the batch's expired dead letters, including the blocking ones
+			expired int              // the length of dead before trimming
 		)
 
 		findExpired := func(tx *store.Tx) ([]identity.Key, error) {
@@ -42,6 +43,11 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			before = cutoff(now, u.DeadLetterRetention)
 			dead, err = operator.For(u.DB).Page(ctx, tx, operator.DeadLetters, from, maxDead)
 			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
+			expired = len(dead)
+
+			if err == nil && u.Archive != nil {
+				dead, err = operator.For(u.DB).TrimPage(ctx, tx, dead)
+			}
 
 			if err != nil || len(dead) == 0 {
 				return nil, err
@@ -58,7 +64,9 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 		}
 
 		_, err := u.archiveAndDelete(ctx, shard, findExpired, discard)
-		if err != nil || len(dead) < maxDead {
+
+		isLast := expired < maxDead && len(dead) == expired
+		if err != nil || isLast {
 			return err
 		}
 
