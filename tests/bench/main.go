@@ -15,6 +15,7 @@
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - pipeline: store-then-process and River, from arrival to committed effect
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
+//   - memory: the peak heap beside a backlog of large messages, and beside ten times as many
 //   - upkeep: ledgers of several sizes: new events, duplicates, purging, and purging while consumers work
 //   - vacuum: how settings of autovacuum affect the table of stored messages, with a backlog of -rows
 //   - brokers: handlers behind Kafka, RabbitMQ and NATS
@@ -61,6 +62,7 @@ var groups = []benchGroup{
 	{"cost", cost},
 	{"pipeline", pipeline},
 	{"pages", pages},
+	{"memory", memory},
 	{"upkeep", upkeep},
 	{"vacuum", vacuum},
 	{"brokers", brokers},

@@ -45,10 +45,14 @@ func (channelSubscriber) Close() error { return nil }
 
 // deliver sends a message with this UUID, and waits for the answer.
 func (s channelSubscriber) deliver(ctx context.Context, id string) error {
+	return s.deliverPayload(ctx, id, nil)
+}
+
+func (s channelSubscriber) deliverPayload(ctx context.Context, id string, payload []byte) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	msg := message.NewMessageWithContext(ctx, id, nil)
+	msg := message.NewMessageWithContext(ctx, id, payload)
 	s <- msg
 
 	select {
