@@ -46,7 +46,8 @@ func settingsOf(path string) settings {
 	switch path {
 	case "docs/data-layers.md":
 		return settings{"_examples/datalayers", []string{"service.go"}}
-	case "docs/getting-started.md", "docs/monitoring.md", "docs/dead-letters.md", "docs/store-then-process.md", "docs/recipes.md":
+	case "docs/getting-started.md", "docs/monitoring.md", "docs/dead-letters.md", "docs/store-then-process.md", "docs/recipes.md",
+		"docs/identity.md":
 		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
 		return settings{"tests", []string{"service.go", "replies.go"}}
