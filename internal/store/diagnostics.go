@@ -15,6 +15,11 @@ type Diagnostics interface {
 	// OverdueMessages returns the first message of each queue without a running lease, if that message has been due for
 	// longer than age.
 	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
+	// CountKeysFrom counts the records whose keys are at least from, up to limit.
+	CountKeysFrom(ctx context.Context, tx *Tx, from identity.Key, limit int) (int, error)
+	// LatestUntimedSources returns the source of each event without a time among the latest events. The number of rows
+	// that it reads does not depend on the table's size.
+	LatestUntimedSources(ctx context.Context, tx *Tx, latest int) ([]string, error)
 }
 
 // OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.

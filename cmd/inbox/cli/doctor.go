@@ -24,7 +24,8 @@ are not working.
 
 Use the service's DSN: the command checks the settings of the connected role,
 and would advise granting write privileges even to a read-only role.
-The command changes nothing. Its exit code is 1 if it finds a problem.`,
+The command changes nothing. Its exit code is 1 if it finds a problem. Hints on
+performance go to the standard error, and do not change the exit code.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ib, err := a.connect(c.Context())
@@ -32,7 +33,14 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 				return err
 			}
 
-			findings, failure := a.diagnose(c.Context(), ib)
+			// Scripts may treat every line of the standard output as a problem.
+			ctx := bridge.WithHints(c.Context(), func(name, text string) {
+				if !slices.Contains(ignored, name) {
+					_, _ = fmt.Fprintf(a.err, "Hint (%s): %s\n", name, bridge.EscapeLines(text))
+				}
+			})
+
+			findings, failure := a.diagnose(ctx, ib)
 
 			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool {
 				return slices.Contains(ignored, f.Name)
@@ -56,7 +64,7 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 			return err
 		},
 	}
-	c.Flags().StringSliceVar(&ignored, "ignore", nil, "leave out the findings with these `names`")
+	c.Flags().StringSliceVar(&ignored, "ignore", nil, "leave out the findings and hints with these `names`")
 
 	return c
 }

@@ -61,3 +61,20 @@ func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Durati
 				AND MAX(owner IS NOT NULL AND due_at > {now}) = 0) AS q`,
 		age.Microseconds())
 }
+
+// CountKeysFrom counts the records whose keys are at least from, up to limit.
+func (Engine) CountKeysFrom(ctx context.Context, tx *store.Tx, from identity.Key, limit int) (int, error) {
+	return store.Get[int](ctx, tx,
+		`SELECT COUNT(*) FROM (SELECT l.key FROM {ledger} AS l FORCE INDEX (PRIMARY) WHERE l.key >= ? LIMIT ?) AS e`,
+		from[:], limit)
+}
+
+// LatestUntimedSources returns the source of each event without a time among the latest events.
+// The index has all events, so testing the key before the LIMIT could read the whole index.
+func (Engine) LatestUntimedSources(ctx context.Context, tx *store.Tx, latest int) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string],
+		`SELECT e.source FROM (SELECT l.key, l.source FROM {ledger} AS l FORCE INDEX (processed)
+			WHERE l.processed_at IS NOT NULL ORDER BY l.processed_at DESC LIMIT ?) AS e
+		WHERE e.key >= X'80'`,
+		latest)
+}

@@ -56,3 +56,26 @@ func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Durati
 				AND NOT bool_or(owner IS NOT NULL AND due_at > now())) AS q`,
 		age.Milliseconds())
 }
+
+// CountKeysFrom counts the records whose keys are at least from, up to limit.
+func (Engine) CountKeysFrom(ctx context.Context, tx *store.Tx, from identity.Key, limit int) (int, error) {
+	return store.Get[int](ctx, tx,
+		`SELECT count(*) FROM (SELECT key FROM {ledger} WHERE key >= $1::uuid ORDER BY key LIMIT $2) AS l`,
+		from.String(), limit)
+}
+
+// LatestUntimedSources returns the source of each event without a time among the latest events.
+// No index orders all events by time, so it merges the ends of two indexes. It skips keys with a future time.
+func (Engine) LatestUntimedSources(ctx context.Context, tx *store.Tx, latest int) ([]string, error) {
+	now := identity.FirstKeyAt(time.Now())
+
+	return store.Rows(ctx, tx, store.ScanValue[string],
+		`SELECT e.source FROM (
+			(SELECT true AS untimed, source, processed_at AS at FROM {ledger}
+				WHERE {is_untimed} AND processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT $2)
+			UNION ALL
+			(SELECT false, source, received_at FROM {ledger} WHERE key < $1::uuid ORDER BY key DESC LIMIT $2)
+			ORDER BY at DESC LIMIT $2) AS e
+		WHERE e.untimed`,
+		now.String(), latest)
+}

@@ -50,6 +50,8 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 		}
 	}
 
+	d.reportHints(ctx)
+
 	return findings, failure
 }
 

@@ -2,10 +2,14 @@ package cli_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -44,4 +48,69 @@ func TestDoctor(t *testing.T) {
 		objects, _ = s.run(t, done, "doctor", ignore, "--json")
 		require.Equal(t, "JSON without findings", objects, "")
 	})
+}
+
+func TestDoctorsHintAtRandomIDs(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "is no problem, and ends with the switch", func(t *testing.T, db *testdb.DB) {
+		requireHintUntilSwitch(t, newStation(t, db))
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "works with partitions", func(t *testing.T, db *testdb.DB) {
+		requireHintUntilSwitch(t, newStation(t, db, inbox.WithPartitioning(24*time.Hour)))
+	})
+}
+
+func requireHintUntilSwitch(t *testing.T, s *station) {
+	t.Helper()
+
+	findings, err := s.ib.Check(t.Context())
+	require.OK(t, err)
+
+	ignore := "--ignore=retention"
+	for _, f := range findings {
+		ignore += "," + f.Name
+	}
+
+	hints := func(ignore string) string {
+		objects, text := s.run(t, done, "doctor", "--json", ignore)
+		require.Equal(t, "the findings", objects, "")
+
+		return text
+	}
+
+	addThousandRecords(t, s.DB, identity.FirstUntimed, "2025-01-01")
+	require.Equal(t, "hints for a small table", hints(ignore), "")
+
+	// The doctor estimates the table's size from the density of its highest keys.
+	addThousandRecords(t, s.DB, identity.LastKey, "2025-01-02")
+	requireLine(t, hints(ignore), "random-ids", "include orders)", "Time-ordered ids")
+	require.Equal(t, "ignored hints", hints(ignore+",random-ids"), "")
+
+	later, err := s.ib.Check(t.Context())
+	require.OK(t, err)
+	require.Equal(t, "the library's findings", later, findings)
+
+	addThousandRecords(t, s.DB, identity.FirstKeyAt(time.Now().Add(-time.Minute)), "2025-01-03")
+	require.Equal(t, "hints after the switch", hints(ignore), "")
+}
+
+// addThousandRecords adds processed events whose keys differ from near only in the last two bytes.
+func addThousandRecords(t *testing.T, db *testdb.DB, near identity.Key, day string) {
+	t.Helper()
+
+	binaryPrefix := "X"
+	if db.Engine.Dialect == inbox.Postgres {
+		binaryPrefix = ""
+	}
+
+	rows := make([]string, 1000)
+	for i := range rows {
+		key := fmt.Sprintf("%s'%x%04x'", binaryPrefix, near[:14], i)
+		rows[i] = fmt.Sprintf("(%s, '%s', '%s', 'billing', 'orders', '', '')", key, day, day)
+	}
+
+	db.Exec(t, "INSERT INTO "+db.Table("inbox")+
+		` ("key", received_at, processed_at, consumer, source, event_id, event_type) VALUES `+strings.Join(rows, ", "))
 }

@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// sampleSize limits the rows that a hint reads from each index.
+	sampleSize = 1_000
+	// maxNamedSources limits the length of a hint.
+	maxNamedSources = 5
+	// hintTimeout limits how long the hints delay a check.
+	hintTimeout = 2 * time.Second
+)
+
+// sampledKeys is the start of the last 1,024th of the random keys. These keys are hashes, so sampleSize rows in that
+// range mean about a million in the table. Unlike the catalog's statistics, this estimate is never outdated.
+var sampledKeys = identity.Key{0xff, 0xe0}
+
+type hintsKey struct{}
+
+// WithHints returns a context with which Check also passes advice on performance to report. A hint is not a finding,
+// because programs treat every finding as a problem.
+func WithHints(ctx context.Context, report func(name, text string)) context.Context {
+	return context.WithValue(ctx, hintsKey{}, report)
+}
+
+// reportHints reports the hints, if ctx comes from WithHints.
+func (d Doctor) reportHints(ctx context.Context) {
+	report, ok := ctx.Value(hintsKey{}).(func(name, text string))
+	if !ok {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+	defer cancel()
+
+	sources, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]string, error) { return d.randomSources(ctx, tx) })
+	if err != nil || len(sources) == 0 { // a hint must not make the check fail
+		return
+	}
+
+	slices.Sort(sources)
+	sources = slices.Compact(sources)
+	sources = sources[:min(len(sources), maxNamedSources)]
+
+	report("random-ids", fmt.Sprintf("the table is large, and most new events have ids without a time "+
+		"(sources include %s), which costs extra disk reads and writes; see \"Time-ordered ids\" in docs/identity.md",
+		strings.Join(sources, ", ")))
+}
+
+// randomSources returns the sources that fill a large table with random keys. Only the latest events count, because
+// the old records remain for a whole retention after a producer has switched to time-ordered ids.
+func (d Doctor) randomSources(ctx context.Context, tx *store.Tx) ([]string, error) {
+	sampled, err := d.Diagnostics.CountKeysFrom(ctx, tx, sampledKeys, sampleSize)
+	if err != nil || sampled < sampleSize {
+		return nil, err
+	}
+
+	sources, err := d.Diagnostics.LatestUntimedSources(ctx, tx, sampleSize)
+	if err != nil || len(sources) <= sampleSize/2 {
+		return nil, err
+	}
+
+	return sources, nil
+}
