@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -124,34 +125,69 @@ func (s *subscription) queuePoisonCopy(c *queue.PoisonCopy) {
 // sendPoisonCopies publishes the copies one at a time, so that a burst of dead letters does not flood the publisher.
 // Inbox.Run publishes a copy that has failed, has waited too long or did not fit into the queue.
 func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
-	for s.life.messages.Err() == nil {
-		select {
-		case c := <-s.poisonCopies:
-			outputs, err := s.readPoisonCopy(c)
+	var taken []queuedCopy
 
-			switch {
-			case err == nil:
-				s.publishPoisonCopy(c, outputs)
-			case s.life.isEnding():
-				return // each further copy would delay the shutdown again
-			default:
-				advice.ResendFailed.Log(s.host.Logger, err, c.event.LogFields())
+	for s.life.messages.Err() == nil {
+		if len(taken) == 0 {
+			select {
+			case c := <-s.poisonCopies:
+				taken = append(taken, c)
+			case <-ending:
+				if len(s.poisonCopies) == 0 {
+					return
+				}
 			}
-		case <-ending:
-			if len(s.poisonCopies) == 0 {
-				return
-			}
+		}
+
+		// On a full pool, the sender would fall behind if it waited for a connection for each copy.
+		readsMany := !s.host.DB.IsSharded() && s.host.DB.IsPoolFull()
+		for readsMany && len(taken) < maxCopiesPerRead && len(s.poisonCopies) > 0 {
+			taken = append(taken, <-s.poisonCopies)
+		}
+
+		taken = slices.DeleteFunc(taken, queuedCopy.isOverdue)
+		done, err := s.readAndPublishCopies(taken)
+
+		switch {
+		case err == nil:
+			taken = taken[done:]
+		case s.life.isEnding():
+			return // each further copy would delay the shutdown again
+		default:
+			advice.ResendFailed.Log(s.host.Logger, err, taken[0].event.LogFields())
+			taken = taken[1:]
 		}
 	}
 }
 
-// readPoisonCopy returns no outputs if the copy is overdue or no longer saved. It waits for the end of an outage,
-// except during a shutdown.
-func (s *subscription) readPoisonCopy(c queuedCopy) (wire.Outputs, error) {
-	if c.isOverdue() {
-		return wire.Outputs{}, nil
+// These limits apply to the copies that the sender reads at once.
+const (
+	maxCopiesPerRead = 32
+	maxBytesPerRead  = 4 << 20
+	maxReadAge       = 250 * time.Millisecond // an older read may have missed an erasure
+)
+
+// readAndPublishCopies returns how many of the first copies it has finished with, or the database's error.
+func (s *subscription) readAndPublishCopies(copies []queuedCopy) (done int, err error) {
+	if len(copies) == 0 {
+		return 0, nil
 	}
 
+	rows, err := s.readPoisonCopies(copies)
+	if err != nil {
+		return 0, err
+	}
+
+	for readAt := time.Now(); done < len(rows) && time.Since(readAt) < maxReadAge; done++ {
+		s.publishPoisonCopy(copies[done], rows[done])
+	}
+
+	return done, nil
+}
+
+// readPoisonCopies returns the encoded outputs of the first copies, which are empty if a copy is no longer saved. It
+// waits for the end of an outage, except during a shutdown.
+func (s *subscription) readPoisonCopies(copies []queuedCopy) (rows [][]byte, err error) {
 	reading, cancel := context.WithCancel(s.life.messages)
 	defer cancel()
 
@@ -159,29 +195,39 @@ func (s *subscription) readPoisonCopy(c queuedCopy) (wire.Outputs, error) {
 	stop := context.AfterFunc(s.life.receiving, func() { time.AfterFunc(s.host.DB.Timing.ProbeTimeout, cancel) })
 	defer stop()
 
-	var record store.Record
-
 	read := func(ctx context.Context, shard *store.DB) error {
-		return shard.Read(ctx, func(tx *store.Tx) (err error) {
-			record, err = shard.Ledger.Record(ctx, tx, c.event.Key, store.WithOutputs)
+		return shard.Read(ctx, func(tx *store.Tx) error {
+			rows = nil // the transaction may be retried
 
-			return err
+			for size := 0; len(rows) < len(copies) && size < maxBytesPerRead; {
+				record, err := shard.Ledger.Record(ctx, tx, copies[len(rows)].event.Key, store.WithOutputs)
+				if err != nil {
+					return err
+				}
+
+				rows = append(rows, record.Outputs)
+				size += len(record.Outputs)
+			}
+
+			return nil
 		})
 	}
 
-	if err := onShard(s.life.receiving, reading, s.host.DB, []store.ShardKey{c.event.ShardKey}, read); err != nil {
-		return wire.Outputs{}, err
-	}
+	err = onShard(s.life.receiving, reading, s.host.DB, []store.ShardKey{copies[0].event.ShardKey}, read)
 
-	return wire.DecodeOutputs(record.Outputs)
+	return rows, err
 }
 
-func (s *subscription) publishPoisonCopy(c queuedCopy, outputs wire.Outputs) {
-	if outputs.IsEmpty() || c.isOverdue() { // the read may have waited for an outage
+func (s *subscription) publishPoisonCopy(c queuedCopy, encoded []byte) {
+	if len(encoded) == 0 || c.isOverdue() { // the read may have waited for an outage
 		return
 	}
 
-	_, err := s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.event, Outputs: outputs})
+	outputs, err := wire.DecodeOutputs(encoded)
+	if err == nil {
+		_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.event, Outputs: outputs})
+	}
+
 	if err != nil && !s.life.isEnding() {
 		advice.ResendFailed.Log(s.host.Logger, err, c.event.LogFields())
 	}

@@ -2,7 +2,7 @@ package inbox
 
 import "github.com/ThreeDotsLabs/watermill/message"
 
-// FailuresOnly stands in for the plain poison queue of earlier READMEs.
+// FailuresOnly stands in for the poison queue of earlier manuals, which also takes interrupted messages.
 func FailuresOnly(poisonQueue message.HandlerMiddleware) message.HandlerMiddleware {
-	return poisonQueue
+	return PlainOnly(poisonQueue)
 }
