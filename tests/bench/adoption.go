@@ -178,13 +178,18 @@ func (a adopter) behindInbox(l *backlog, opts ...inbox.Option) (message.HandlerF
 	return ib.Middleware(handler), err
 }
 
-func (a adopter) on(l *backlog, db *sql.DB, publisher message.Publisher) (message.HandlerFunc, error) {
+// openGORM opens GORM on db, with the dialect of pool.
+func openGORM(db, pool *sql.DB) (*gorm.DB, error) {
 	dialector := gormpostgres.New(gormpostgres.Config{Conn: db})
-	if dialectOf(l.db) == inbox.MySQL {
+	if dialectOf(pool) == inbox.MySQL {
 		dialector = gormmysql.New(gormmysql.Config{Conn: db})
 	}
 
-	orm, err := gorm.Open(dialector, &gorm.Config{Logger: logger.Discard})
+	return gorm.Open(dialector, &gorm.Config{Logger: logger.Discard})
+}
+
+func (a adopter) on(l *backlog, db *sql.DB, publisher message.Publisher) (message.HandlerFunc, error) {
+	orm, err := openGORM(db, l.db)
 	app := application{db: db, orm: orm, publisher: publisher, pool: l.db}
 
 	return func(msg *message.Message) ([]*message.Message, error) {

@@ -89,10 +89,7 @@ func (l *backlog) fill() (err error) {
 		return err
 	}
 
-	ids, err := newIDs(l.events)
-	if err != nil {
-		return err
-	}
+	ids := newIDs(l.events)
 
 	records := make([]*sarama.ProducerMessage, len(ids))
 

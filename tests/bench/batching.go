@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
+
+	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -171,7 +172,7 @@ func (r *workloadRun) measure(deliver func(context.Context, string) error) func(
 		}
 
 		for _, load := range loads {
-			l, err := latencyAt(load, load*r.capacity, r.latency, func() error { return tolerant(ctx, uuid.Must(uuid.NewV7()).String()) })
+			l, err := latencyAt(load, load*r.capacity, r.latency, func() error { return tolerant(ctx, watermill.NewUUID()) })
 			if err != nil {
 				return err
 			}

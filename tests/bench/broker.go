@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 )
 
 // broker is an in-memory [message.Subscriber]. It sends a new message whenever one is acked, until it has sent as many
@@ -58,12 +58,7 @@ func (b *broker) deliver(ctx context.Context, out chan<- *message.Message) error
 
 	for {
 		for len(unacked) < b.flight && b.handed.Add(1) <= b.messages {
-			id, err := uuid.NewV7()
-			if err != nil {
-				return err
-			}
-
-			msg := message.NewMessage(id.String(), []byte(payload))
+			msg := message.NewMessage(watermill.NewUUID(), []byte(payload))
 			msg.SetContext(ctx)
 			out <- msg // never blocks, because the buffer has room for all unacked messages
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox"
@@ -78,12 +77,7 @@ func (r *brokerRun) publishAll() error {
 }
 
 func (r *brokerRun) publish() error {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return err
-	}
-
-	msg := message.NewMessage(id.String(), []byte(payload))
+	msg := message.NewMessage(watermill.NewUUID(), []byte(payload))
 	r.pending.add(msg.UUID)
 
 	return r.publisher.Publish(r.topic, msg)

@@ -2,101 +2,64 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 
-	"github.com/watermill-inbox/inbox"
+	"github.com/ThreeDotsLabs/watermill"
+	"gorm.io/gorm"
 )
 
 // costGoal is the highest acceptable ratio of the inbox's processor time to that of the hand-written inbox.
-const costGoal = 1.25
+const costGoal = 1.15
 
-// cost compares the processor time and the allocations of this process per event, for one INSERT on pgx: through
-// Inbox.DB under Inbox.Middleware, and in the shortest hand-written inbox. One event is in flight.
-func cost(ctx context.Context, b bench) (err error) {
-	db, err := b.open("pgx")
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-
-	schema := fmt.Sprintf("bench_cost_%d", os.Getpid()) // the server of -postgres may have other users
-
-	err = execAll(ctx, db, `CREATE SCHEMA `+schema,
-		`CREATE TABLE `+schema+`.charges (order_id text NOT NULL, amount integer NOT NULL)`,
-		`CREATE TABLE `+schema+`.seen (consumer text, event_id text, PRIMARY KEY (consumer, event_id))`)
-	if err != nil {
-		return err
-	}
-	defer func() { err = firstOf(err, execAll(context.WithoutCancel(ctx), db, `DROP SCHEMA `+schema+` CASCADE`)) }()
-
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(schema+".inbox"),
-		inbox.WithConsumer(func(*message.Message) string { return consumer }),
-		inbox.WithSource(func(*message.Message) string { return topic }))
-	if err != nil {
-		return err
-	}
-	defer ib.DB().Close()
-
-	if err := ib.Migrate(ctx); err != nil {
-		return err
-	}
-
-	insert := `INSERT INTO ` + schema + `.charges (order_id, amount) VALUES ($1, $2)`
-	byHand := handWrittenInbox(db, schema, insert)
-	byInbox := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		_, err := ib.DB().ExecContext(msg.Context(), insert, msg.UUID, 4711)
-
-		return nil, err
-	})
-
-	for _, way := range []struct {
-		title   string
-		connect connect
-	}{{"behind a router", throughRouter}, {"called directly", directly}} {
-		if err := b.compareCost(ctx, way.title, way.connect, byHand, byInbox); err != nil {
-			return fmt.Errorf("%s: %w", way.title, err)
+// cost compares the processor time and the allocations of this process per event, for one INSERT: through Inbox.DB
+// under Inbox.Middleware, and in the shortest hand-written inbox. One event is in flight.
+func cost(ctx context.Context, b bench) error {
+	return b.onCostTables(ctx, func(c costTables) error {
+		ib, err := c.newInbox(ctx)
+		if err != nil {
+			return err
 		}
-	}
+		defer ib.DB().Close()
 
-	return nil
+		orm, err := openGORM(c.db, c.db)
+		if err != nil {
+			return err
+		}
+
+		create := func(ctx context.Context, target gorm.ConnPool, id string) error {
+			session := orm.Session(&gorm.Session{Context: ctx, SkipDefaultTransaction: true})
+			session.Statement.ConnPool = target
+
+			return session.Table(c.schema + ".charges").Create(&chargeRow{OrderID: id, Amount: 4711}).Error
+		}
+
+		for _, way := range []struct {
+			title   string
+			connect connect
+			write   write
+		}{
+			{"one INSERT, behind a router", throughRouter, c.insert},
+			{"one INSERT, called directly", directly, c.insert},
+			{"one GORM Create, behind a router", throughRouter, create},
+		} {
+			title := c.driver + ", " + way.title
+			if err := b.compareCost(ctx, title, way.connect, c.byHand(way.write), byInbox(ib, way.write)); err != nil {
+				return fmt.Errorf("%s: %w", title, err)
+			}
+		}
+
+		return nil
+	})
 }
 
-// handWrittenInbox returns the shortest handler that runs insert once per message UUID.
-func handWrittenInbox(db *sql.DB, schema, insert string) message.HandlerFunc {
-	claim := `INSERT INTO ` + schema + `.seen (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
-
-	return func(msg *message.Message) ([]*message.Message, error) {
-		ctx := msg.Context()
-
-		tx, err := db.BeginTx(ctx, nil)
-		if err != nil {
-			return nil, err
-		}
-		defer tx.Rollback() //nolint:errcheck // does nothing after the commit
-
-		claimed, err := tx.ExecContext(ctx, claim, consumer, msg.UUID)
-		if err != nil {
-			return nil, err
-		}
-
-		if n, err := claimed.RowsAffected(); err != nil || n == 0 {
-			return nil, err
-		}
-
-		if _, err := tx.ExecContext(ctx, insert, msg.UUID, 4711); err != nil {
-			return nil, err
-		}
-
-		return nil, tx.Commit()
-	}
+type chargeRow struct {
+	OrderID string
+	Amount  int
 }
 
 // costNames are the names of the compared handlers.
@@ -132,7 +95,7 @@ func (b bench) compareCost(ctx context.Context, title string, connect connect, b
 
 	micros := func(s sample) float64 { return s.micros }
 
-	fmt.Printf("\npgx, one INSERT, %s\n  %-14s %9s %13s   %-22s %12s\n", title,
+	fmt.Printf("\n%s\n  %-14s %9s %13s   %-22s %12s\n", title,
 		"", "events/s", "CPU µs/event", "of the first [min max]", "allocs/event")
 
 	for v, name := range costNames {
@@ -175,12 +138,7 @@ func (c *costs) addTurn(ctx context.Context, deliver func(id string) error) erro
 	began, used := time.Now(), processorTime()
 
 	for range eventsPerTurn {
-		id, err := uuid.NewV7()
-		if err == nil {
-			err = firstOf(deliver(id.String()), ctx.Err())
-		}
-
-		if err != nil {
+		if err := firstOf(deliver(watermill.NewUUID()), ctx.Err()); err != nil {
 			return err
 		}
 	}

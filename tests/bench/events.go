@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
+	"github.com/ThreeDotsLabs/watermill"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -21,19 +21,14 @@ const (
 // payload is the payload of every stored event: 256 bytes of plain characters.
 var payload = strings.Repeat("x", 256)
 
-func newIDs(n int) ([]string, error) {
+func newIDs(n int) []string {
 	ids := make([]string, n)
 
 	for i := range ids {
-		id, err := uuid.NewV7()
-		if err != nil {
-			return nil, err
-		}
-
-		ids[i] = id.String()
+		ids[i] = watermill.NewUUID()
 	}
 
-	return ids, nil
+	return ids
 }
 
 // each returns a run that calls do for new events, with this many calls at a time, for this long.
@@ -52,12 +47,7 @@ func each(flight int, duration time.Duration, do func(ctx context.Context, id st
 		for range flight {
 			group.Go(func() error {
 				for time.Now().Before(end) && groupCtx.Err() == nil {
-					id, err := uuid.NewV7()
-					if err != nil {
-						return err
-					}
-
-					if err := do(context.WithoutCancel(ctx), id.String()); err != nil {
+					if err := do(context.WithoutCancel(ctx), watermill.NewUUID()); err != nil {
 						return err
 					}
 

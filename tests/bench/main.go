@@ -1,5 +1,5 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the first seven groups have.
+// the driver mysql, which the first nine groups have.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
@@ -13,6 +13,7 @@
 //   - rereading: a GORM handler that finds, creates and reads, with 16 in flight
 //   - publishing: handlers that publish, with and without the deletion of published messages
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
+//   - coldstart: a new inbox that gets 30,000 messages at once, per second of -duration
 //   - pipeline: store-then-process and River, from arrival to committed effect
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
 //   - memory: the peak heap beside a backlog of large messages, and beside ten times as many
@@ -60,6 +61,7 @@ var groups = []benchGroup{
 	{"rereading", rereading},
 	{"publishing", publishing},
 	{"cost", cost},
+	{"coldstart", coldStart},
 	{"pipeline", pipeline},
 	{"pages", pages},
 	{"memory", memory},

@@ -7,10 +7,11 @@ import (
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/lib/pq"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
@@ -101,7 +102,7 @@ func (r *brokerRun) inBulk(ctx context.Context, m *meter) error {
 func (r *brokerRun) claimAndCharge(ctx context.Context, rows int) (err error) {
 	ids, keys := make([]string, rows), make([]string, rows)
 	for i := range ids {
-		ids[i] = uuid.Must(uuid.NewV7()).String()
+		ids[i] = watermill.NewUUID()
 		keys[i] = inbox.KeyOf(inbox.Event{Consumer: consumer, ID: ids[i]}).String()
 	}
 

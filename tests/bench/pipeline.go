@@ -191,10 +191,7 @@ func (b bench) riverPipeline(pool *pgxpool.Pool, events, perInsert int) func(con
 
 		for left := events; left > 0; left -= perInsert {
 			inserts.Go(func() error {
-				ids, err := newIDs(min(left, perInsert))
-				if err != nil {
-					return err
-				}
+				ids := newIDs(min(left, perInsert))
 
 				return insertJobs(ctx, client, ids)
 			})

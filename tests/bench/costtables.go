@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"os"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"gorm.io/gorm"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// costTables are the tables and statements that the groups cost and coldstart use with one driver.
+type costTables struct {
+	db                  *sql.DB
+	driver, schema      string
+	insertSQL, claimSQL string
+}
+
+// write is a handler's work.
+type write func(ctx context.Context, target gorm.ConnPool, id string) error
+
+// onCostTables calls run for each driver.
+func (b bench) onCostTables(ctx context.Context, run func(costTables) error) error {
+	schema := fmt.Sprintf("bench_cost_%d", os.Getpid()) // the server of -postgres may have other users
+
+	for _, driver := range b.drivers {
+		db, err := b.open(driver)
+		if err != nil {
+			return err
+		}
+		defer db.Close()
+
+		c := costTables{db: db, driver: driver, schema: schema}
+		c.insertSQL = `INSERT INTO ` + schema + `.charges (order_id, amount) VALUES ($1, $2)`
+		c.claimSQL = `INSERT INTO ` + schema + `.seen (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
+		drop := `DROP SCHEMA ` + schema + ` CASCADE`
+
+		if driver == "mysql" {
+			c.insertSQL = `INSERT INTO ` + schema + `.charges (order_id, amount) VALUES (?, ?)`
+			c.claimSQL = `INSERT IGNORE INTO ` + schema + `.seen (consumer, event_id) VALUES (?, ?)`
+			drop = `DROP SCHEMA ` + schema
+		}
+
+		err = execAll(ctx, db, `CREATE SCHEMA `+schema,
+			`CREATE TABLE `+schema+`.charges (order_id text NOT NULL, amount integer NOT NULL)`,
+			`CREATE TABLE `+schema+`.seen (consumer varchar(100), event_id varchar(100), PRIMARY KEY (consumer, event_id))`)
+		if err != nil {
+			return err
+		}
+
+		if err := firstOf(run(c), execAll(context.WithoutCancel(ctx), db, drop)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (c costTables) newInbox(ctx context.Context) (*inbox.Inbox, error) {
+	ib, err := inbox.New(c.db, dialectOf(c.db), inbox.WithTable(c.schema+".inbox"),
+		inbox.WithConsumer(func(*message.Message) string { return consumer }),
+		inbox.WithSource(func(*message.Message) string { return topic }))
+	if err != nil {
+		return nil, err
+	}
+
+	return ib, ib.Migrate(ctx)
+}
+
+func (c costTables) insert(ctx context.Context, target gorm.ConnPool, id string) error {
+	_, err := target.ExecContext(ctx, c.insertSQL, id, 4711)
+
+	return err
+}
+
+// plain returns a handler that writes in a transaction.
+func (c costTables) plain(w write) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		tx, err := c.db.BeginTx(msg.Context(), nil)
+		if err != nil {
+			return nil, err
+		}
+		defer tx.Rollback() //nolint:errcheck // does nothing after the commit
+
+		if err := w(msg.Context(), tx, msg.UUID); err != nil {
+			return nil, err
+		}
+
+		return nil, tx.Commit()
+	}
+}
+
+// byHand returns the shortest handler that writes once per message UUID.
+func (c costTables) byHand(w write) message.HandlerFunc {
+	return c.plain(func(ctx context.Context, tx gorm.ConnPool, id string) error {
+		claimed, err := tx.ExecContext(ctx, c.claimSQL, consumer, id)
+		if err != nil {
+			return err
+		}
+
+		if n, err := claimed.RowsAffected(); err != nil || n == 0 {
+			return err
+		}
+
+		return w(ctx, tx, id)
+	})
+}
+
+func byInbox(ib *inbox.Inbox, w write) message.HandlerFunc {
+	return ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, w(msg.Context(), ib.DB(), msg.UUID)
+	})
+}
