@@ -54,6 +54,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 		return result, err
 	}
 
+	ctx = withKnownDone(ctx)
 	mayUndo := s.conn.beforeJoined(s.parse())
 
 	err = route.Scope.Exec(ctx, s.parse(), func() (err error) {
@@ -83,6 +84,7 @@ func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (dri
 	if route.Scope == nil {
 		err = s.runOutside(ctx, route, func(r runner) error { return result.open(ctx, r, s.query, args) })
 	} else {
+		ctx = withKnownDone(ctx)
 		mayUndo := s.conn.beforeJoined(s.parse())
 
 		result.cursor, err = route.Scope.Query(ctx, s.parse(), args, result, func(ctx context.Context) error {
@@ -99,6 +101,18 @@ func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (dri
 
 	return result, nil
 }
+
+// withKnownDone calls Done once for a statement. database/sql and the driver call it several times, and a handler's
+// context looks at the caller each time, to find Retry.
+func withKnownDone(ctx context.Context) context.Context { return &knownDone{ctx, ctx.Done()} }
+
+type knownDone struct {
+	context.Context
+
+	done <-chan struct{}
+}
+
+func (c *knownDone) Done() <-chan struct{} { return c.done }
 
 // runOutside calls send with the destination of a statement that joins no handler's transaction.
 func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) error) error {
