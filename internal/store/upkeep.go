@@ -44,6 +44,14 @@ type Upkeep interface {
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
 
+// TimePurger is an engine that can delete events without reading the primary key. Keys without a time are random, so
+// each lookup in a large table would read another page.
+type TimePurger interface {
+	// PurgeByTime is [Upkeep.Purge] for the events that [Upkeep.ScanExpiredByTime] finds with the same arguments. It
+	// may change the planner's settings for the rest of the transaction.
+	PurgeByTime(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) (int64, error)
+}
+
 // Duty tells when a duty of the upkeep last succeeded and last failed; 0: never.
 type Duty struct {
 	Name              string

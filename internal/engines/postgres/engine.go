@@ -26,6 +26,7 @@ var (
 	_ store.Engine      = Engine{}
 	_ queue.Statements  = Engine{}
 	_ store.Partitioner = Engine{}
+	_ store.TimePurger  = Engine{}
 )
 
 // Name returns "postgres".

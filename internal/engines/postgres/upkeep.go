@@ -11,8 +11,8 @@ import (
 
 // This file has the statements of the background work; see [store.Upkeep]. One process at a time leads that work, and
 // records the result of each duty (periodic task) in the upkeep table. Retention takes two steps: the ScanExpired
-// methods find events that were processed before a cutoff, and Purge deletes them. For the removal of whole partitions,
-// see partitions_drop.go.
+// methods find events that were processed before a cutoff, and Purge or PurgeByTime deletes them. For the removal of
+// whole partitions, see partitions_drop.go.
 
 // Clock returns the time at which the transaction began.
 func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
@@ -78,10 +78,51 @@ func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition,
-		fmt.Sprintf(`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key FROM %s AS l
-		WHERE {is_untimed} AND l.processed_at < %s AND (l.processed_at, l.key) > (%s, $3::uuid)
-		ORDER BY l.processed_at, l.key LIMIT $4`, table, timeFromMicros("$1"), timeFromMicros("$2")),
+		`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key `+nextByTime(table),
 		int64(before), int64(after.At), after.Key.String(), limit)
+}
+
+// nextByTime returns the clauses that select $4 rows l whose keys contain no time, and that were processed before $1.
+// They follow the position ($2, $3).
+func nextByTime(table store.Table) string {
+	return fmt.Sprintf(`FROM %s AS l
+		WHERE {is_untimed} AND l.processed_at < %s AND (l.processed_at, l.key) > (%s, $3::uuid)
+		ORDER BY l.processed_at, l.key LIMIT $4`, table, timeFromMicros("$1"), timeFromMicros("$2"))
+}
+
+// PurgeByTime deletes rows by their physical address, the ctid. It repeats the scan, so that no address outlives its
+// snapshot. It skips rows that other transactions have locked, or change during the statement.
+//
+// It deletes through the ledger even if table is a partition, so that the ledger's privileges and policies apply.
+func (Engine) PurgeByTime(
+	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after store.Position, limit int,
+) (int64, error) {
+	// If the statistics know few keys without a time, the planner would rather read all of them in the primary key.
+	if err := tx.Run(ctx, `SELECT set_config('cpu_index_tuple_cost', '1000', true)`); err != nil {
+		return 0, err
+	}
+
+	return store.Get[int64](ctx, tx, `WITH expired AS MATERIALIZED (
+			SELECT l.address, l.key FROM (SELECT l.ctid AS address, l.key, l.processed_at `+nextByTime(table)+`) AS l
+			WHERE `+purgeable("$1")+`
+		), locked AS MATERIALIZED (
+			SELECT l.ctid AS address, l.key FROM {ledger} AS l WHERE `+isAddressedBy("expired")+` FOR UPDATE SKIP LOCKED
+		), deleted AS (
+			DELETE FROM {ledger} AS l WHERE `+isAddressedBy("locked")+` RETURNING l.key
+		), outputs AS (
+			DELETE FROM {outputs} WHERE key = ANY(ARRAY(SELECT key FROM deleted))
+		), steps AS (
+			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM deleted))
+		)
+		SELECT count(*) FROM deleted`, int64(before), int64(after.At), after.Key.String(), limit)
+}
+
+// isAddressedBy is the condition that a row l of the ledger is in a list of addresses and keys without a time. It
+// compares the key too, because each partition has the same addresses. The lower bound keeps the statement from locking
+// the partitions of periods.
+func isAddressedBy(list string) string {
+	return fmt.Sprintf(`l.ctid = ANY(ARRAY(SELECT address FROM %[1]s))
+		AND (l.key IN (SELECT key FROM %[1]s)) IS TRUE AND l.key >= '%[2]s'`, list, identity.FirstUntimed)
 }
 
 // Purge deletes the expired events among keys. It skips rows that other transactions have locked.

@@ -188,7 +188,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 			expired int
 		)
 
-		err := p.deleteBatch(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+		find := func(tx *store.Tx) (keys []identity.Key, err error) {
 			page, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
 			for _, e := range page {
 				if e.Expired {
@@ -199,7 +199,12 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 			expired = len(keys)
 
 			return keys, err
-		})
+		}
+		remove := func(tx *store.Tx, keys []identity.Key) (int64, error) {
+			return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
+		}
+
+		err := p.deleteBatch(ctx, find, remove)
 		if err != nil || len(page) == 0 {
 			return err
 		}
@@ -220,15 +225,26 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 	var from store.Position
 
+	engine, canPurgeByTime := p.upkeep.DB.Engine.(store.TimePurger)
+	needsKeys := !canPurgeByTime || p.upkeep.Archive != nil // only the events that were archived may be deleted
+
 	for {
 		var found []store.Position
 
-		err := p.deleteBatch(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+		find := func(tx *store.Tx) (keys []identity.Key, err error) {
 			found, err = p.upkeep.DB.Upkeep.ScanExpiredByTime(ctx, tx, table, p.cutoff, from, maxPurged)
 
 			return operator.KeysOf(found), err
-		})
-		if err != nil {
+		}
+		remove := func(tx *store.Tx, keys []identity.Key) (int64, error) {
+			if needsKeys {
+				return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
+			}
+
+			return engine.PurgeByTime(ctx, tx, table, p.cutoff, from, len(keys))
+		}
+
+		if err := p.deleteBatch(ctx, find, remove); err != nil {
 			return err
 		}
 
@@ -261,13 +277,14 @@ func (p *purging) purgeSteps(ctx context.Context) error {
 	}
 }
 
-// deleteBatch deletes the rows that find returns, and then pauses in proportion to the time that this took.
-func (p *purging) deleteBatch(ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error)) error {
+// deleteBatch removes the rows that find returns, and then pauses in proportion to the time that this took.
+func (p *purging) deleteBatch(
+	ctx context.Context,
+	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
+) error {
 	start := time.Now()
 
-	rows, err := p.upkeep.archiveAndDelete(ctx, p.shard, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
-		return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
-	})
+	rows, err := p.upkeep.archiveAndDelete(ctx, p.shard, find, remove)
 	p.rows.Add(rows)
 
 	share := cmp.Or(p.upkeep.PurgingShare, defaultShare(time.Since(p.began), p.interval))
