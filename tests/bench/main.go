@@ -18,6 +18,7 @@
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
 //   - memory: the peak heap beside a backlog of large messages, and beside ten times as many
 //   - upkeep: ledgers of several sizes: new events, duplicates, purging, and purging while consumers work
+//   - steady: full tables on PostgreSQL and MariaDB with small buffer pools, with random and time-ordered ids
 //   - vacuum: how settings of autovacuum affect the table of stored messages, with a backlog of -rows
 //   - brokers: handlers behind Kafka, RabbitMQ and NATS
 //   - many: handlers for many messages at once, behind the same brokers
@@ -66,6 +67,7 @@ var groups = []benchGroup{
 	{"pages", pages},
 	{"memory", memory},
 	{"upkeep", upkeep},
+	{"steady", steady},
 	{"vacuum", vacuum},
 	{"brokers", brokers},
 	{"many", many},

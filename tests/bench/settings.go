@@ -55,7 +55,7 @@ func parse(args []string) (settings, error) {
 	flags.DurationVar(&set.duration, "duration", time.Second, "of one variant in one round")
 	flags.Var(&set.drivers, "drivers", "database/sql drivers; brokers and many use the first; mysql is for adoption, ordering, transactions, batching, joining, publishing, cost and coldstart")
 	flags.Var(&set.flights, "flight", "transactions, joining, publishing: events in flight")
-	flags.Var(&set.rows, "rows", "upkeep, vacuum: rows in the tables")
+	flags.Var(&set.rows, "rows", "upkeep, steady, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
 	flags.Var(&set.rtts, "rtt", "adoption, ordering, batching, publishing, pipeline: times added to each round trip to the database")
