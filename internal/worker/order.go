@@ -164,7 +164,7 @@ func (s *subscription) storeHeld(d *delivery) {
 
 // completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for
 // the database: otherwise the next message could find the key held by a finished message, and a busy key might never be
-// handled directly again.
+// handled directly again. It also waits for a large message, so that the broker's prefetch bounds the memory.
 func (s *subscription) completeInTurn(c completion) {
 	s.complete(c)
 

@@ -151,6 +151,9 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 	return stored[0], d.NoteStored(claim, collides)
 }
 
+// maxQueuedSize is the size of the largest direct message that may wait for its completion after its ack.
+const maxQueuedSize = 64 << 10
+
 // adoptLease gives a direct delivery the lease under which its message has just been stored, and returns the attempt's
 // new claim. The lease began at start or later.
 func (d *delivery) adoptLease(lease queue.Lease, start time.Time) attempt.Claim {
@@ -158,8 +161,11 @@ func (d *delivery) adoptLease(lease queue.Lease, start time.Time) attempt.Claim 
 
 	d.extendLease(start)
 
-	if ordered { // the next message of the key has to wait until this message is completed, see completeInTurn
+	if ordered || sizeOf(d.arrived) > maxQueuedSize { // see completeInTurn
 		d.forgotten = make(chan struct{})
+	}
+
+	if ordered { // the next message of the key has to wait until this message is completed
 		ticketOf(d.arrived).KeepNext()
 	}
 

@@ -318,3 +318,19 @@ func TestAWrongPoisonQueueIsRefused(t *testing.T) {
 	_, err = stored.Subscribe(t.Context(), "poison")
 	require.ErrorNames(t, err, "WithPoisonQueue", "choose another topic")
 }
+
+func TestALargeFailureStaysInFlightUntilItIsCompleted(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.Default())
+	s := newShop(t, db)
+
+	_, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.orders, decline, inbox.WithMaxAttempts(1))
+	require.OK(t, err)
+	running.Run(t, s.router)
+
+	for i, id := range running.Numbered("order%d", 10) {
+		s.orders.Deliver(t, message.NewMessage(id, make([]byte, 100_000)))
+		require.Equal(t, "dead letters at the ack", db.Int(t, "SELECT count(dead_at) FROM "+db.Table("inbox_payloads")), i+1)
+	}
+}
