@@ -48,7 +48,7 @@ func TestPoisonQueue(t *testing.T) {
 			s.broker.DeliverIDs(t, "e1", "e2", "e3")
 			awaitPoisoned(3)
 			s.AwaitOnce(t)
-			s.requireLogged(t, "remove PoisonQueue", 1)
+			s.requireLogged(t, "inbox.FailuresOnly", 1)
 			s.requireLogged(t, "", 1)
 		})
 	}

@@ -64,7 +64,7 @@ func TestAddHandlerIsSafeInEveryMiddlewareOrder(t *testing.T) {
 		s.awaitOnce(t, ids...)
 
 		for _, warning := range s.Log.Captured()[watermill.ErrorLogLevel] {
-			require.ErrorNames(t, errors.New(warning.Msg), "remove PoisonQueue")
+			require.ErrorNames(t, errors.New(warning.Msg), "inbox.FailuresOnly")
 		}
 	})
 }
