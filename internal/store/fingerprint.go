@@ -3,6 +3,9 @@ package store
 import (
 	"cmp"
 	"hash/crc32"
+	"strconv"
+
+	"github.com/ThreeDotsLabs/watermill/message"
 )
 
 // Fingerprint is a checksum of an event's payload. It distinguishes a duplicate from a different event with the same
@@ -20,3 +23,25 @@ func FingerprintOf(payload []byte) Fingerprint {
 
 // Differs reports whether both fingerprints are known and not equal.
 func (f Fingerprint) Differs(other Fingerprint) bool { return f != 0 && other != 0 && f != other }
+
+// editedKey is the metadata that marks the poison copy of an edited dead letter. Its value is the fingerprint of the
+// edited payload, so the mark has no effect on another message that inherits the metadata.
+const editedKey = "inbox_edited_payload"
+
+// MarkEdited notes in a message that an operator has edited its payload.
+func MarkEdited(msg *message.Message) {
+	msg.Metadata.Set(editedKey, strconv.Itoa(int(FingerprintOf(msg.Payload))))
+}
+
+// FingerprintOfMessage returns the fingerprint of the payload that the producer has sent. After [MarkEdited] that is
+// unknown, so the message collides with no other copy of its event.
+func FingerprintOfMessage(msg *message.Message) Fingerprint {
+	f := FingerprintOf(msg.Payload)
+
+	mark, isMarked := msg.Metadata[editedKey]
+	if isMarked && mark == strconv.Itoa(int(f)) {
+		return 0
+	}
+
+	return f
+}

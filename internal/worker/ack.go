@@ -18,7 +18,7 @@ import (
 func (s *subscription) ackStored(a queue.Arrival) {
 	for i, msg := range a.Received {
 		if i > 0 { // a.Fingerprint is that of the first message
-			a.Fingerprint = store.FingerprintOf(msg.Payload)
+			a.Fingerprint = store.FingerprintOfMessage(msg)
 		}
 
 		s.ack(msg, a.Event, a.Fingerprint.Differs(a.Recorded))

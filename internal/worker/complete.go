@@ -104,7 +104,7 @@ func (s *subscription) fillCompletion(c completion) completion {
 	}
 
 	if c.Outcome.IsDead() && !d.row.unreadable {
-		c.PoisonCopy = s.newPoisonCopy(d.Event, d.original, c.err)
+		c.PoisonCopy = d.newPoisonCopy(c.err)
 	}
 
 	c.History = c.historyWrite()

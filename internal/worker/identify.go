@@ -77,7 +77,7 @@ func (s *subscription) identify(msg *message.Message) (a queue.Arrival) {
 
 	a.Key = identity.KeyOf(a.Event.Event)
 	a.Message = msg
-	a.Fingerprint = store.FingerprintOf(msg.Payload)
+	a.Fingerprint = store.FingerprintOfMessage(msg)
 
 	if a.Refused != nil && !a.DiesInTurn {
 		a.PoisonCopy = s.newPoisonCopy(a.Event, msg, a.Refused)

@@ -53,6 +53,19 @@ func (s *subscription) newPoisonCopy(dead store.Event, msg *message.Message, cau
 	}
 }
 
+// newPoisonCopy returns the copy of the message as it was dispatched, or nil if there is none to save.
+func (d *delivery) newPoisonCopy(cause error) *queue.PoisonCopy {
+	msg := d.original // may be nil without WithPoisonQueue
+
+	isEdited := slices.ContainsFunc(d.row.content.History, func(r wire.Record) bool { return r.Kind == wire.Edited })
+	if isEdited && msg != nil {
+		msg = msg.Copy()
+		store.MarkEdited(msg)
+	}
+
+	return d.sub.newPoisonCopy(d.Event, msg, cause)
+}
+
 // markPoisoned returns a copy of msg with the metadata that Watermill's PoisonQueue adds.
 func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, cause error) *message.Message {
 	poisoned := msg.Copy()
