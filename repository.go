@@ -20,6 +20,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
+func init() {
+	operator.OfInbox = func(ib any) *operator.Operator { return operator.For(ib.(*Inbox).db) }
+}
+
 // Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
 // ordered by ReceivedAt, and followed by events with unpublished outputs. Other listings are ordered by the time in the
 // event's key.
@@ -393,6 +397,9 @@ type MessageQuery struct {
 	Error string
 	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched,
 	// except with StateGivenUp.
+	//
+	// Without a State, the search also covers metadata, stored errors and the names of steps, and finds the text with
+	// the escapes of JSON, XML and URLs. It does not decode base64 or compressed data.
 	Payload string
 	// Limit is the largest number of matches that one call returns. The default is 100.
 	Limit int
@@ -400,7 +407,9 @@ type MessageQuery struct {
 	Cursor string
 }
 
-// Match is an event that a search has found, without its message and topic.
+// Match is an event that a search has found, without its message and topic. If the event has results of [Once] but no
+// record, as a poisoned event does, the entry has a Key but no State, consumer or id. Only a query without a State, a
+// Consumer and an Error finds such events.
 type Match struct {
 	Entry
 	// Part is the first part of the event's data that has matched.
@@ -410,12 +419,13 @@ type Match struct {
 // Part is a part of the data that the inbox keeps of an event. Later versions may add parts.
 type Part string
 
-// The parts that [Inbox.SearchMessages] searches.
+// The parts that [Inbox.SearchMessages] searches. Without a State, it also reports the parts "metadata" and "history"
+// of a stored message.
 const (
 	PartMessage  Part = operator.PartMessage  // the payload of the stored message
 	PartOriginal Part = operator.PartOriginal // the payload before an edit, see [Entry].Original
 	PartOutput   Part = operator.PartOutput   // the payload of a saved output, see [Entry].Outputs
 	// PartStep is a result of [Once], or the ordering key that a dead letter has blocked.
 	PartStep      Part = operator.PartStep
-	PartLastError Part = operator.PartLastError // the last error of an event that was given up, see [Entry].Resolution
+	PartLastError Part = operator.PartLastError // with a State, only the last error of an event that was given up
 )

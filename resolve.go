@@ -99,6 +99,9 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // of the payload, and [Entry].Resolution and Erasure. Archives and backups are not changed. Neither are heartbeats:
 // under [Inbox.Middleware] alone, they keep an event's last error for an hour, or up to a day if the process ends.
 //
+// An event without a record, such as a poisoned event, loses its results of [Once] and gets no record. A redelivery is
+// therefore handled, and repeats these calls.
+//
 // A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. With
 // [WithFormerIdentity], the current key also erases the copy of the outputs under the former key, but an event that an
 // old process has handled has only its former key.

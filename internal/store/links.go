@@ -35,15 +35,26 @@ const (
 	PoisonCopy Relation = " (poison copy)"
 )
 
-// linkPrefix begins the name of a link's step, and is followed by the other key and the relation. These names are
+// LinkPrefix begins the name of a link's step, and is followed by the other key and the relation. These names are
 // stored data, and earlier versions recognise a link by the prefix alone. The tab keeps the names apart from the
 // printable names of handlers' steps.
-const linkPrefix = "\tsame event as "
+const LinkPrefix = "\tsame event as "
 
-func (l Link) stepName() string { return linkPrefix + l.To.Hex() + string(l.Relation) }
+func (l Link) stepName() string { return LinkPrefix + l.To.Hex() + string(l.Relation) }
 
 // IsLink reports whether the step is a [Link].
-func (s Step) IsLink() bool { return strings.HasPrefix(s.Name, linkPrefix) }
+func (s Step) IsLink() bool { return strings.HasPrefix(s.Name, LinkPrefix) }
+
+// Link returns the link that the step stores, if it stores one.
+func (s Step) Link() (l Link, ok bool) {
+	if !s.IsLink() || len(s.Result) != len(identity.Key{}) {
+		return l, false
+	}
+
+	to := identity.Key(s.Result)
+
+	return Link{to, Relation(strings.TrimPrefix(s.Name, LinkPrefix+to.Hex()))}, true
+}
 
 // KeepLink records a link. It can be repeated.
 func (tx *Tx) KeepLink(ctx context.Context, from identity.Key, l Link) error {
@@ -59,9 +70,8 @@ func (tx *Tx) ReadLinks(ctx context.Context, from identity.Key) ([]Link, error) 
 
 func linksIn(steps []Step) (links []Link) {
 	for _, s := range steps {
-		if s.IsLink() && len(s.Result) == len(identity.Key{}) {
-			to := identity.Key(s.Result)
-			links = append(links, Link{to, Relation(strings.TrimPrefix(s.Name, linkPrefix+to.Hex()))})
+		if l, ok := s.Link(); ok {
+			links = append(links, l)
 		}
 	}
 

@@ -11,7 +11,7 @@ import (
 
 // This file has the statements with which operators search, either for an event's id or for a text in stored data. A
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
-// key), its last error, the number of bytes read, and whether the row has the text.
+// key), its label, the number of bytes read, and whether the row has all fragments of the text.
 
 // Search finds the events whose id is any of ids, which are the spellings of one id. It reads all rows between the two
 // keys.
@@ -26,14 +26,9 @@ func (Engine) Search(
 // ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
 // find.
 func (Engine) ScanDeadLetters(
-	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, fragments [][]byte,
 ) ([]operator.Candidate, error) {
-	test := `0, true`
-	args := []any{}
-	if len(text) > 0 {
-		test = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`
-		args = []any{hex.EncodeToString(text)}
-	}
+	test, args := testFragments("p.message", fragments)
 
 	return store.Rows(ctx, tx, operator.ScanCandidate,
 		`SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
@@ -43,34 +38,48 @@ func (Engine) ScanDeadLetters(
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
 }
 
-// ScanMessages tests whether the messages with these keys contain a text.
+// ScanMessages tests whether the messages with these keys contain all fragments.
 func (Engine) ScanMessages(
-	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+	ctx context.Context, tx *store.Tx, keys []identity.Key, fragments [][]byte,
 ) ([]operator.Candidate, error) {
-	test := `0, true`
-	args := []any{keyList(keys)}
-	if len(text) > 0 {
-		test = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`
-		args = []any{hex.EncodeToString(text), args[0]}
-	}
+	test, args := testFragments("p.message", fragments)
+	args = append(args, keyList(keys))
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
 		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, args...)
 }
 
-// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
+// ScanResults tests whether outputs or steps contain all fragments. It reads the primary key backwards.
 func (Engine) ScanResults(
-	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, fragments [][]byte,
 ) ([]operator.Candidate, error) {
 	table := "{outputs}"
 	data := "t.messages"
+	label := "COALESCE(t.last_error, '')"
 	if place == operator.InSteps {
 		table = "{steps}"
 		data = "t.result"
+		label = "t.step"
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate,
-		`SELECT 0, 0, t.key, '', LENGTH(`+data+`), INSTR(`+data+`, UNHEX(?)) > 0
+	test, args := testFragments(data, fragments)
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, t.key, `+label+`, `+test+`
 		FROM `+table+` AS t FORCE INDEX (PRIMARY) WHERE t.key < ? ORDER BY t.key DESC LIMIT ?`,
-		hex.EncodeToString(text), before[:], limit)
+		append(args, before[:], limit)...)
+}
+
+// testFragments returns the last two columns of a candidate, and their arguments.
+func testFragments(column string, fragments [][]byte) (test string, args []any) {
+	if len(fragments) == 0 {
+		return `0, true`, nil
+	}
+
+	test = `LENGTH(` + column + `), true`
+	for _, fragment := range fragments {
+		args = append(args, hex.EncodeToString(fragment))
+		test += ` AND INSTR(` + column + `, UNHEX(?)) > 0`
+	}
+
+	return test, args
 }

@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"encoding/hex"
+	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -11,7 +12,7 @@ import (
 
 // This file has the statements with which operators search, either for an event's id or for a text in stored data. A
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
-// key), its last error, the number of bytes read, and whether the row has the text.
+// key), its label, the number of bytes read, and whether the row has all fragments of the text.
 
 // Search finds the events whose id is any of ids, which are the spellings of one id. It reads all rows between the two
 // keys.
@@ -26,38 +27,57 @@ func (Engine) Search(
 // ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to
 // find.
 func (Engine) ScanDeadLetters(
-	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, fragments [][]byte,
 ) ([]operator.Candidate, error) {
+	test, args := testFragments("message", fragments, int64(after.At), after.Seq, limit)
+
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
-			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END,
-			CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
+			`+test+`
 		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2)
-		ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
-		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
+		ORDER BY dead_at DESC, seq DESC LIMIT ?3`, args...)
 }
 
-// ScanMessages tests whether the messages with these keys contain a text.
+// ScanMessages tests whether the messages with these keys contain all fragments.
 func (Engine) ScanMessages(
-	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+	ctx context.Context, tx *store.Tx, keys []identity.Key, fragments [][]byte,
 ) ([]operator.Candidate, error) {
+	test, args := testFragments("message", fragments, keyList(keys))
+
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
-			CASE WHEN ?2 = '' THEN 0 ELSE length(message) END,
-			CASE WHEN ?2 = '' THEN true ELSE instr(message, unhex(?2)) > 0 END
-		FROM {payloads} WHERE key {in_list}`, keyList(keys), hex.EncodeToString(text))
+			`+test+`
+		FROM {payloads} WHERE key {in_list}`, args...)
 }
 
-// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
+// ScanResults tests whether outputs or steps contain all fragments. It reads the primary key backwards.
 func (Engine) ScanResults(
-	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, fragments [][]byte,
 ) ([]operator.Candidate, error) {
 	table := "{outputs}"
 	data := "messages"
+	label := "COALESCE((SELECT w.last_error FROM {waiting} AS w WHERE w.key = t.key), '')"
 	if place == operator.InSteps {
 		table = "{steps}"
 		data = "result"
+		label = "step"
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate,
-		`SELECT 0, 0, key, '', length(`+data+`), instr(`+data+`, unhex(?3)) > 0
-		FROM `+table+` WHERE key < ?1 ORDER BY key DESC LIMIT ?2`, before[:], limit, hex.EncodeToString(text))
+	test, args := testFragments(data, fragments, before[:], limit)
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, `+label+`, `+test+`
+		FROM `+table+` AS t WHERE key < ?1 ORDER BY key DESC LIMIT ?2`, args...)
+}
+
+// testFragments returns the last two columns of a candidate, and appends their arguments to those of the statement.
+func testFragments(column string, fragments [][]byte, args ...any) (string, []any) {
+	if len(fragments) == 0 {
+		return `0, true`, args
+	}
+
+	test := `length(` + column + `), true`
+	for _, fragment := range fragments {
+		args = append(args, hex.EncodeToString(fragment))
+		test += fmt.Sprintf(` AND instr(%s, unhex(?%d)) > 0`, column, len(args))
+	}
+
+	return test, args
 }

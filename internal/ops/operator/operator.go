@@ -20,6 +20,10 @@ type Operator struct {
 // For returns the Operator of db, whose engine must implement [Statements].
 func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(Statements), db: db} }
 
+// OfInbox returns the Operator of an *inbox.Inbox. The root package sets it for package bridge, which cannot import the
+// root.
+var OfInbox func(inbox any) *Operator
+
 // Statements are the operator's statements that need no lock on an ordering key. Package queue has the others.
 //
 // A step is a named value that is stored with an event: the result of an inbox.Once, or a fact that the inbox keeps,
@@ -45,21 +49,21 @@ type Statements interface {
 
 	// Page returns the positions of the next events of a listing.
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
-	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text. It
-	// skips the test if the text is empty.
+	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain all
+	// fragments. It reads the messages' data only if there are fragments.
 	ScanDeadLetters(
-		ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+		ctx context.Context, tx *store.Tx, after store.Position, limit int, fragments [][]byte,
 	) ([]Candidate, error)
 	// NewestUnfinished returns the seqs and keys of the messages that are not dead and have a seq below before, the
 	// highest seq first. It reads no dead letter.
 	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
-	// ScanMessages tests whether stored messages contain a text, and returns the results in any order. It reads the
-	// messages' data only if the text is not empty.
-	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
-	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key
-	// first.
+	// ScanMessages tests whether stored messages contain all fragments, and returns the results in any order. It reads
+	// the messages' data only if there are fragments.
+	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, fragments [][]byte) ([]Candidate, error)
+	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain all fragments, the highest
+	// key first.
 	ScanResults(
-		ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte,
+		ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, fragments [][]byte,
 	) ([]Candidate, error)
 	// Search returns the keys of events between lowest and highest whose printable id is among ids, the spellings of
 	// one id. It reads all events in that range.

@@ -17,12 +17,26 @@ import (
 //
 //  1. SearchPlaces goes through the places.
 //  2. searchPlace searches one place on every shard, and merges the results.
-//  3. searchShard scans pages of rows. The database says which rows have the text anywhere in their encoded data.
+//  3. searchShard scans pages of rows. The database says which rows may have the text, see [pattern].
 //  4. readMatches reads the entries of these candidates, and keeps those that really match.
 type Search struct {
 	State, Consumer, Error string
 	Payload                []byte
 	Limit                  int
+
+	pattern pattern // of Payload
+}
+
+// isThorough reports whether the search looks for its text in all data and in all spellings, as an erasure request
+// needs. A search within a state selects events to requeue or discard, so only the exact text in a payload counts.
+func (s Search) isThorough() bool { return s.State == "" && len(s.Payload) > 0 }
+
+func (s Search) newPattern() pattern {
+	if s.isThorough() {
+		return escapedPattern(s.Payload)
+	}
+
+	return exactPattern(s.Payload)
 }
 
 // Match is an entry without its message, and the part of its data that has matched.
@@ -59,6 +73,7 @@ func (b *budget) lowerTo(other budget) {
 func (o *Operator) SearchPlaces(
 	ctx context.Context, s Search, from Bookmark,
 ) (found []Match, next Bookmark, err error) {
+	s.pattern = s.newPattern()
 	wanted := s.Limit
 	left := fullBudget()
 
@@ -97,6 +112,7 @@ func (o *Operator) SearchDeadLetters(
 	ctx context.Context, s Search, from store.Position,
 ) (found []Entry, next store.Position, err error) {
 	s.State = stateDead
+	s.pattern = s.newPattern()
 	left := fullBudget()
 
 	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &left)
@@ -154,7 +170,7 @@ func (o *Operator) searchShard(
 ) (result shardResult, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
 		result = shardResult{reached: from.Position, left: initial} // the transaction may be retried
-		scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place))
+		scan := o.scannerOf(ctx, tx, from.Place, s.fragments(from.Place))
 
 		for result.left.remains() {
 			page, err := scan(result.reached)
@@ -212,6 +228,11 @@ func (o *Operator) readMatches(
 	keys, largestRow := s.possibleMatches(place, page)
 	chunkSize := max(maxLoadedBytes/largestRow, 1)
 
+	labels := make(map[identity.Key]string, len(page))
+	for _, c := range page {
+		labels[c.Key] = c.Label
+	}
+
 	for chunk := range slices.Chunk(keys, chunkSize) {
 		if len(matches) >= wanted {
 			break
@@ -220,6 +241,10 @@ func (o *Operator) readMatches(
 		entries, err := o.entriesOf(ctx, tx, chunk, needsMessages)
 		if err != nil {
 			return nil, 0, err
+		}
+
+		if place == InSteps && s.isThorough() {
+			entries = withUnrecorded(entries, chunk)
 		}
 
 		for _, e := range entries {
@@ -234,7 +259,7 @@ func (o *Operator) readMatches(
 				continue
 			}
 
-			part, err := o.findPart(ctx, tx, place, e, s.Payload)
+			part, err := o.findPart(ctx, tx, s, place, e, labels[e.Key])
 			if err != nil {
 				return nil, 0, err
 			}
@@ -250,12 +275,13 @@ func (o *Operator) readMatches(
 }
 
 // possibleMatches returns the keys of the candidates that the scan has not ruled out, and the size in bytes of the
-// largest of them, which is at least 1. Only a scan of messages reads last errors, so only there can they be checked.
+// largest of them, which is at least 1. Only a message's label is sure to be its event's last error.
 func (s Search) possibleMatches(place Place, page []Candidate) (keys []identity.Key, largestRow int) {
 	largestRow = 1
 
 	for _, c := range page {
-		if c.HasText && (!place.hasMessages() || s.matchesError(c.LastError)) {
+		mayHaveText := c.HasText || s.isInLabel(c.Label)
+		if mayHaveText && (!place.hasMessages() || s.matchesError(c.Label)) {
 			keys = append(keys, c.Key)
 			largestRow = max(largestRow, c.BytesRead)
 		}

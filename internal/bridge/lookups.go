@@ -1,0 +1,40 @@
+package bridge
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+)
+
+// FindUnrecorded returns the keys that have results of inbox.Once but no record, as a poisoned event does. Inbox.Erase
+// deletes these results without counting their events. inbox must be an *inbox.Inbox.
+func FindUnrecorded[Key ~[16]byte](ctx context.Context, inbox any, keys ...Key) ([]Key, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+
+	found, err := operator.OfInbox(inbox).FindUnrecorded(ctx, convertKeys[identity.Key](keys))
+
+	return convertKeys[Key](found), err
+}
+
+// FindCopied returns the keys of the events whose copy for the poison topic has gone out or waits to be published.
+// inbox must be an *inbox.Inbox.
+func FindCopied[Key ~[16]byte](ctx context.Context, inbox any, keys ...Key) ([]Key, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+
+	found, err := operator.OfInbox(inbox).FindCopied(ctx, convertKeys[identity.Key](keys))
+
+	return convertKeys[Key](found), err
+}
+
+func convertKeys[To, From ~[16]byte](keys []From) (converted []To) {
+	for _, key := range keys {
+		converted = append(converted, To(key))
+	}
+
+	return converted
+}
