@@ -30,7 +30,7 @@ var actions = map[string]guardedAction{
 	"unmark":         {mayChange, changeConsumer(markAs(inbox.MarkNone))},
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
 	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
-	"erase":          {mayErase, cancelOrErase(erased, resolveAs(inbox.ResolutionErased))},
+	"erase":          {mayErase, cancelOrErase(erased, erase)},
 }
 
 // runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.

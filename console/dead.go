@@ -39,6 +39,7 @@ type deadGroup struct {
 	Until       int64     // Last in Unix microseconds, for forms
 	Rejected    bool      // all of the group's dead letters were rejected
 	Blocking    int64     // the number of dead letters that block their ordering key
+	Copied      bool      // the newest dead letter has a poison copy
 	Entries     []inbox.Entry
 }
 
@@ -114,6 +115,7 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 	}
 
 	slices.SortStableFunc(p.Groups, func(a, b *deadGroup) int { return cmp.Compare(b.Count, a.Count) })
+	c.markCopied(ctx, p.Groups)
 
 	return p, nil
 }

@@ -23,6 +23,7 @@ type editPage struct {
 	Refusal  string // why the submitted Text was not saved
 	CanForce bool
 	Outdated bool // the dead letter has changed, so Text is only shown for copying
+	Copied   bool // the dead letter has a poison copy
 }
 
 // refusedEdit is an error that returns the form to the user, so that their text is not lost.
@@ -55,7 +56,7 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 		}
 	}
 
-	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload)}
+	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload), Copied: len(c.findCopied(ctx, e)) > 0}
 	if p.Obstacle == "" {
 		p.Text, p.Indented = editableText(e.Message.Payload)
 	}

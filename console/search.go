@@ -18,6 +18,7 @@ type searchPage struct {
 	inbox.MessageQuery
 	Matches []inbox.Match
 	Next    string // the cursor at which the search continues, or "" at the end
+	Copied  bool   // a dead letter among the matches has a poison copy
 
 	Failing []inbox.FailingEvent // the matches that only the heartbeats know
 }
@@ -39,6 +40,19 @@ func (p searchPage) query(cursor string) string {
 // NextURL continues the search.
 func (p searchPage) NextURL() string {
 	return "search?cursor=" + url.QueryEscape(p.Next) + "&" + p.query("")
+}
+
+// HasUnrecorded reports whether a match has results of Once, but no record.
+func (p searchPage) HasUnrecorded() bool {
+	return slices.ContainsFunc(p.Matches, func(m inbox.Match) bool { return m.State == "" })
+}
+
+func (p searchPage) entries() (entries []inbox.Entry) {
+	for _, m := range p.Matches {
+		entries = append(entries, m.Entry)
+	}
+
+	return entries
 }
 
 // search reads a page of matches. The first page scans only the newest rows, with one call of SearchMessages. A page
@@ -79,6 +93,8 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 
 		isFirstPage := p.Cursor == ""
 		if len(p.Matches) > 0 || p.Next == "" || isFirstPage || time.Since(began) > scanTimeout {
+			p.Copied = len(c.findCopied(ctx, p.entries()...)) > 0
+
 			return p, nil
 		}
 

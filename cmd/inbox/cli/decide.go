@@ -170,6 +170,12 @@ func (a *app) requireEvents(
 func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
 	n, err := a.apply(ctx, ib, d, events)
 
+	for _, e := range events {
+		if isUnrecorded(e) { // an erasure deletes its results without counting it
+			n++
+		}
+	}
+
 	switch left := int64(len(events)) - n; {
 	case errors.Is(err, inbox.ErrInFlight):
 		err = answerNo("%w", err)

@@ -1,6 +1,10 @@
 package cli
 
 import (
+	"context"
+	"fmt"
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
@@ -21,6 +25,9 @@ skipped. The dead letters of duplicates with the same id and another payload are
 erased too. Unpublished messages are never sent. Archives, backups and the
 recent errors in heartbeats are not changed.
 
+A poisoned event has no record, so only its step results are erased. Name it by
+the key that inbox search prints, or by its id with --consumer and --source.
+
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -36,9 +43,14 @@ recent errors in heartbeats are not changed.
 				return err
 			}
 
-			events, err := a.requireEvents(c.Context(), ib, erased, s, names)
+			events, err := a.requireErasable(c.Context(), ib, s, names)
 			if err != nil {
 				return err
+			}
+
+			if slices.ContainsFunc(events, isUnrecorded) {
+				fmt.Fprintln(a.err, "warning: an unrecorded event is still handled if it is delivered again, "+
+					"and then repeats its calls of Once: delete its message from the poison queue or the broker")
 			}
 
 			if !a.flags.yes {
@@ -55,4 +67,69 @@ recent errors in heartbeats are not changed.
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, "erase the events instead of listing them")
 
 	return c
+}
+
+// requireErasable works like requireEvents, but a name that is not on record may also refer to an unrecorded event.
+func (a *app) requireErasable(ctx context.Context, ib *inbox.Inbox, s scope, names []string) ([]inbox.Entry, error) {
+	events, notOnRecord, err := a.lookUpNames(ctx, ib, s, names)
+	if err != nil {
+		return nil, err
+	}
+
+	var missing []string
+
+	known := originsOf(ctx, ib, s, events)
+
+	for _, name := range notOnRecord {
+		found, err := known.findUnrecorded(ctx, ib, name)
+		found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return !s.contains(e) })
+
+		switch {
+		case err != nil:
+			return nil, err
+		case len(found) == 0:
+			missing = append(missing, name)
+		case len(found) > 1:
+			return nil, a.refuseAmbiguous(found)
+		case !slices.ContainsFunc(events, func(e inbox.Entry) bool { return e.Key == found[0].Key }):
+			events = append(events, found[0])
+		}
+	}
+
+	if len(missing) > 0 {
+		return nil, answerNo("%s, so nothing was erased; for a poisoned event's step results, "+
+			"give the key alone, or the id with --consumer and --source", erased.describeMissing(missing))
+	}
+
+	return events, a.warnOfSpared(ctx, ib, known, names, events)
+}
+
+// warnOfSpared reports the unrecorded events that keep their results, because their id has named another consumer's
+// record.
+func (a *app) warnOfSpared(
+	ctx context.Context, ib *inbox.Inbox, known origins, names []string, events []inbox.Entry,
+) error {
+	selected := make(map[inbox.Key]bool)
+	for _, e := range events {
+		selected[e.Key] = true
+	}
+
+	for _, name := range names {
+		if key, ok := parseKey(name); ok && selected[key] {
+			continue
+		}
+
+		found, err := known.findUnrecorded(ctx, ib, name)
+		if err != nil {
+			return err
+		}
+
+		for _, e := range found {
+			if !selected[e.Key] {
+				fmt.Fprintf(a.err, "warning: %s: erase that key too\n", describeResults(e))
+			}
+		}
+	}
+
+	return nil
 }

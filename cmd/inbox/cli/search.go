@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,11 +15,15 @@ func (a *app) search() *cobra.Command {
 
 	c := &cobra.Command{
 		Use:   "search TEXT",
-		Short: "Find events by a text in their payloads, originals or outputs",
-		Long: `Find events by an exact text, such as an order number or a mail address. The
-search covers the payloads of unprocessed events and dead letters, the originals
-of edited events, step results, unpublished outputs, replies, and the last
-errors of events that were given up. It reads all of them, so it may take long.
+		Short: "Find events by a text in their stored data",
+		Long: `Find events by a case-sensitive text, such as an order number or a mail address.
+The search covers the payloads, metadata and errors of stored messages, the
+originals of edited events, step results, unpublished outputs, replies, and the
+last errors of events that were given up. It reads all of them, so it may take
+long. It knows the escapes of JSON, XML and URLs, but not base64 or compression.
+
+A poisoned event's step results are listed as unrecorded. Their consumer is
+unknown, so --consumer omits them.
 
 The text may be part of a longer one: ann@example.com finds joann@example.com.
 Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`,
@@ -43,8 +49,10 @@ Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`
 				return err // print nothing, because a pipe would take a partial list for the whole
 			}
 
+			a.noteHeartbeatErrors(c.Context(), ib, q)
+
 			if len(matches) == 0 {
-				return answerNo("nothing contains the text; the search is case-sensitive, " +
+				return answerNo("no stored event contains the text; the search is case-sensitive, " +
 					"and the inbox keeps no payload of a processed event")
 			}
 
@@ -56,14 +64,38 @@ Before you erase matches, add delimiters, such as '"ann@example.com"' for JSON.`
 	return c
 }
 
+// noteHeartbeatErrors names the failing events whose errors contain the text. They are no matches, because an erasure
+// does not change heartbeats.
+func (a *app) noteHeartbeatErrors(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) {
+	processes, _ := ib.Processes(ctx) // a role that cannot read heartbeats may still search
+
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			isOfConsumer := q.Consumer == "" || q.Consumer == e.Consumer
+			if isOfConsumer && strings.Contains(e.LastError, q.Payload) {
+				fmt.Fprintf(a.err, "note: a heartbeat has the text in the error of event %q of %q, "+
+					"for an hour, or up to a day if its process ends\n", e.EventID, e.Consumer)
+			}
+		}
+	}
+}
+
 func matchObject(m inbox.Match) any {
 	object := entryOf(m.Entry)
 	object.FoundIn = string(m.Part)
+
+	if isUnrecorded(m.Entry) {
+		object.State = shortState(m.Entry)
+	}
 
 	return object
 }
 
 func matchRow(m inbox.Match) []string {
+	if isUnrecorded(m.Entry) {
+		return []string{m.Key.String(), shortState(m.Entry), "-", string(m.Part), "an event that may be poisoned"}
+	}
+
 	event := fmt.Sprintf("event %s of %s", m.Event.ID, m.Event.Consumer)
 
 	return []string{m.Key.String(), shortState(m.Entry), ago(m.ReceivedAt), string(m.Part), event}

@@ -64,6 +64,8 @@ three seconds, or completely with --scan.`,
 			// The heartbeats may know of attempts that have left no record. If the search has ended without a match,
 			// their reports become part of the negative answer. After a match or a timeout, they are printed as notes.
 			reports := describeUnrecorded(c.Context(), ib, ev, entries)
+			reports = append(reports, describePoisoning(c.Context(), ib, ev, entries)...)
+
 			if !timedOut && len(entries) == 0 {
 				return answerNo("%s", notFound(args[0], flags, scan, reports))
 			}
@@ -181,6 +183,24 @@ func describeUnrecorded(
 	}
 
 	return reports
+}
+
+// describePoisoning returns a sentence for each unrecorded event with results of Once, and for each dead letter with a
+// poison copy. It ignores errors, because the sentences only add to an answer.
+func describePoisoning(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry) []string {
+	known := originsOf(ctx, ib, scope{consumer: ev.Consumer, source: ev.Source}, entries)
+	unrecorded, _ := known.findUnrecorded(ctx, ib, ev.ID)
+	sentences := convertAll(unrecorded, describeResults)
+
+	dead := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return e.State != inbox.StateDead })
+	copied, _ := bridge.FindCopied(ctx, ib, keysOf(dead)...)
+
+	for _, key := range copied {
+		sentences = append(sentences,
+			fmt.Sprintf("a poison copy of %s has gone out or waits to be published; a requeue does not undo that", key))
+	}
+
+	return sentences
 }
 
 // notFound explains why an event is not on record. reports is what describeUnrecorded has found; without reports, the

@@ -36,6 +36,10 @@ func describeState(e inbox.Entry) string {
 // shortState returns an event's state, or its resolution if it was given up, because readers would take "processed" to
 // mean handled.
 func shortState(e inbox.Entry) string {
+	if isUnrecorded(e) {
+		return "unrecorded"
+	}
+
 	if e.Resolution != nil {
 		return string(e.Resolution.Kind)
 	}

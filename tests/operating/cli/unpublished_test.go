@@ -402,6 +402,7 @@ func TestAnUnpublishedPoisonCopyNamesItsDeadLetter(t *testing.T) {
 
 	s.run(t, done, "discard", copyKey, "--yes")
 	require.Equal(t, "waiting copies", len(s.unpublished(t)), 0)
+	requireLacks(t, s.page(t, "event?id="+deadKey), "A poison copy")
 
 	out, _ := s.run(t, done, "show", deadKey)
 	requireHas(t, out, "dead since", "card <declined>")

@@ -1,0 +1,79 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// This file has what the pages know about poisoned events. Under the middleware alone, such an event has no record, but
+// may have results of Once. With inbox.WithPoisonQueue, it is a dead letter with a poison copy.
+
+// findCopied returns the keys of the dead letters whose poison copy has gone out or waits to be published.
+func (c *console) findCopied(ctx context.Context, entries ...inbox.Entry) []inbox.Key {
+	dead := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return e.State != inbox.StateDead })
+	copied, _ := bridge.FindCopied(ctx, c.ib, keysOf(dead)...) // a role that cannot read steps may still list events
+
+	return copied
+}
+
+// markCopied sets Copied. It reads only the newest letter of each group, since a group's letters share their consumer.
+func (c *console) markCopied(ctx context.Context, groups []*deadGroup) {
+	var newest []inbox.Entry
+	for _, g := range groups {
+		newest = append(newest, g.Entries[0])
+	}
+
+	copied := c.findCopied(ctx, newest...)
+	for _, g := range groups {
+		g.Copied = slices.Contains(copied, g.Entries[0].Key)
+	}
+}
+
+// findResults returns the keys under which an unrecorded event has results of Once. The event's id may be a key.
+func (c *console) findResults(ctx context.Context, ev inbox.Event) []inbox.Key {
+	var keys []inbox.Key
+	if ev.Consumer != "" {
+		keys = append(keys, inbox.KeyOf(ev))
+	}
+
+	if key, ok := parseKey(ev.ID); ok {
+		keys = append(keys, key)
+	}
+
+	found, _ := bridge.FindUnrecorded(ctx, c.ib, keys...) // a role that cannot read steps may still look up events
+
+	return found
+}
+
+// describeAbsence returns a sentence if all entries belong to other consumers or sources than the wanted event, and
+// otherwise "". Heartbeats list only a few failures, so nothing else may tell that the event is not processed.
+func describeAbsence(wanted inbox.Event, entries []inbox.Entry) string {
+	isWanted := func(e inbox.Entry) bool {
+		isOfSource := wanted.Source == "" || bridge.Printable(e.Event.Source) == bridge.Printable(wanted.Source)
+
+		return isOfSource && bridge.Printable(e.Event.Consumer) == bridge.Printable(wanted.Consumer)
+	}
+	if wanted.Consumer == "" || len(entries) == 0 || slices.ContainsFunc(entries, isWanted) {
+		return ""
+	}
+
+	return fmt.Sprintf("%q has no record of it, so it may have failed and be in the broker or a poison queue. "+
+		"The records below belong to other consumers or sources.", wanted.Consumer)
+}
+
+// erase is the decision that erases events. Unlike Inbox.Erase, it also counts the unrecorded events.
+func erase(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
+	unrecorded, err := bridge.FindUnrecorded(r.Context(), c.ib, keys...)
+	if err != nil {
+		return 0, err
+	}
+
+	n, err := resolveAs(inbox.ResolutionErased)(c, r, keys...)
+
+	return n + int64(len(unrecorded)), err
+}

@@ -1,0 +1,202 @@
+package cli_test
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// dump returns the contents of all tables in the station's schema.
+func (s *station) dump(t testing.TB) string {
+	t.Helper()
+
+	tables := "SELECT table_name FROM information_schema.tables WHERE table_schema = '" + s.Schema + "'"
+	if s.Engine.Dialect == inbox.SQLite {
+		tables = "SELECT name FROM sqlite_master WHERE type = 'table'"
+	}
+
+	var all strings.Builder
+	for _, table := range s.Lines(t, tables) {
+		s.dumpTable(t, &all, table)
+	}
+
+	return all.String()
+}
+
+func (s *station) dumpTable(t testing.TB, to *strings.Builder, table string) {
+	t.Helper()
+
+	rows, err := s.QueryContext(t.Context(), "SELECT * FROM "+s.Table(table))
+	require.OK(t, err)
+
+	defer rows.Close()
+
+	columns, err := rows.Columns()
+	require.OK(t, err)
+
+	for rows.Next() {
+		values, targets := make([]sql.NullString, len(columns)), make([]any, len(columns))
+		for i := range values {
+			targets[i] = &values[i]
+		}
+
+		require.OK(t, rows.Scan(targets...))
+
+		for _, value := range values {
+			to.WriteString(value.String + "\n")
+		}
+	}
+
+	require.OK(t, rows.Err())
+}
+
+// poison fails an event under the middleware after a call of Once. SQLite does not allow that call.
+func (s *station) poison(t testing.TB, id, step, result string) {
+	t.Helper()
+
+	err := fixture.Handle(s.ib, message.NewMessage(id, nil), func(ctx context.Context) error {
+		_, err := inbox.Once(ctx, step, func(context.Context) ([]byte, error) { return []byte(result), nil })
+		require.OK(t, err)
+
+		return errors.New("declined")
+	})
+	require.ErrorNames(t, err, "declined")
+}
+
+func TestAnErasureRequest(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "leaves the name in no table", func(t *testing.T, db *testdb.DB) {
+		const name = "Lee & Sons"
+
+		encoded, err := json.Marshal(name)
+		require.OK(t, err)
+
+		s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
+		bury := func(cause string, messages ...*message.Message) {
+			testdb.Bury(t, s.ib, "billing", "orders", errors.New(cause), messages...)
+		}
+		addressed := func(id string) *message.Message {
+			msg := message.NewMessage(id, []byte("order"))
+			msg.Metadata.Set("to", name)
+
+			return msg
+		}
+
+		bury("declined", addressed("edited"))
+		s.run(t, done, "edit", "edited", "--replace", "order", "--with", "offer")
+		s.work(t)
+
+		bury("declined", message.NewMessage("escaped", encoded), addressed("addressed"), message.NewMessage("other", []byte(`Lee \u0026 Co, \u674e`)))
+		bury("no mailbox for "+name, message.NewMessage("failed", nil), message.NewMessage("discarded", nil), message.NewMessage("retried", nil))
+		s.run(t, done, "discard", "discarded")
+		s.run(t, done, "requeue", "retried")
+		s.failOnce(t, nil)
+		s.call(t, "called", string(encoded))
+		s.handle(t, "replied", func(*message.Message) ([]*message.Message, error) {
+			return []*message.Message{addressed("receipt")}, nil
+		})
+
+		if db.Engine.Dialect != inbox.SQLite {
+			s.poison(t, "poisoned", "charge", string(encoded))
+			s.poison(t, "named", "mail to "+name, "")
+		}
+
+		out, _ := s.run(t, done, "search", name)
+		requireHas(t, strings.Join(strings.Fields(out), " "),
+			"message event escaped", "metadata event addressed", "last error event failed", "history event retried")
+		requireHas(t, s.dump(t), name)
+
+		_, complaint := s.run(t, negative, "discard", "--payload", name)
+		requireLine(t, complaint, "no dead letter matches")
+
+		(&scene{station: s}).shell(t, "inbox search '"+name+"' --json | inbox erase - --yes")
+		requireLacks(t, s.dump(t), "Sons")
+		s.run(t, negative, "search", name)
+		require.Equal(t, "the other event", s.searchOneByOne(t, inbox.MessageQuery{Payload: "李"}), []string{"other: message"})
+	})
+
+	testdb.ForEach(t, allDialects, "covers the error of a publisher", func(t *testing.T, db *testdb.DB) {
+		s := newSender(t, db)
+		s.fail(t, "e1")
+		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: brokerIsDown}), []string{"e1: last error"})
+		s.run(t, done, "erase", "e1", "--yes")
+		requireLacks(t, s.dump(t), brokerIsDown)
+	})
+}
+
+func TestErasingAPoisonedEvent(t *testing.T) {
+	t.Parallel()
+
+	withOnce := []testdb.Engine{testdb.PGX, testdb.MySQL}
+
+	testdb.ForEach(t, withOnce, "works by its id or key", func(t *testing.T, db *testdb.DB) {
+		s, _ := startMiddlewareAlone(t, db)
+		s.poison(t, "e1", "charge", "receipt")
+		s.poison(t, "e2", "charge", "receipt")
+		s.awaitStatus(t, "1h", done, `failing: event "e2"`)
+
+		_, complaint := s.run(t, negative, "search", "declined")
+		requireHas(t, complaint, `a heartbeat has the text in the error of event "e2"`)
+
+		s.run(t, negative, "erase", "e1")
+		s.run(t, negative, "erase", "e1", "unknown", "--yes")
+		s.run(t, negative, "erase", keyOf("e1"), "--consumer=mailer", "--yes")
+		require.Equal(t, "results", db.Count(t, "inbox_steps"), 2)
+
+		out, complaint := s.run(t, done, "erase", "e1", keyOf("e1"), "--yes")
+		requireLine(t, out, "1 erased")
+		requireLine(t, complaint, "delete its message from the poison queue")
+
+		mailer := newStation(t, db, fixture.Consumer("mailer"))
+		mailer.broken = false
+		mailer.deliver(t, "e2")
+
+		for _, args := range [][]string{{"show", "e2", "--scan"}, {"erase", "e2", "--yes"}} {
+			_, complaint = s.run(t, done, args...)
+			requireHas(t, complaint, "results of Once under the key "+keyOf("e2"))
+		}
+
+		s.run(t, done, "erase", "e2", "--consumer=billing", "--source=orders", "--yes")
+		requireLacks(t, s.dump(t), "receipt")
+	})
+
+	testdb.ForEach(t, withOnce, "works in the console", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		s.poison(t, "e1", "charge", "receipt")
+
+		pages, err := console.New(s.ib, console.WithAuthorizeErase(func(*http.Request) bool { return true }))
+		require.OK(t, err)
+
+		send := func(method, path, form string) *httptest.ResponseRecorder {
+			request := httptest.NewRequest(method, path, strings.NewReader(form))
+			request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+			response := httptest.NewRecorder()
+			pages.ServeHTTP(response, request)
+
+			return response
+		}
+
+		for _, path := range []string{"/search?payload=receipt", "/event?id=" + keyOf("e1"), "/event?id=e1&consumer=billing&source=orders"} {
+			requireHas(t, send(http.MethodGet, path, "").Body.String(), `value="`+keyOf("e1"), "repeats its steps")
+		}
+
+		requireHas(t, send(http.MethodPost, "/erase", "key="+keyOf("e1")).Header().Get("Location"), "erased=1")
+		requireLacks(t, s.dump(t), "receipt")
+	})
+}
