@@ -60,7 +60,12 @@ func (db *DB) inTx(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
 		return err
 	}
 
-	return tx.runAndEnd(ctx, fn)
+	err = tx.runAndEnd(ctx, fn)
+	if err == nil {
+		NoteProgress(ctx)
+	}
+
+	return err
 }
 
 // runAndEnd runs fn, and commits if fn succeeds. It always ends the transaction.

@@ -102,13 +102,18 @@ func (Engine) Entries(
 			(p.owner IS NOT NULL AND p.due_at > now()) IS TRUE, `+attempted+` IS TRUE,
 			(extract(epoch FROM l.received_at) * 1000000)::bigint,
 			(extract(epoch FROM l.processed_at) * 1000000)::bigint,
-			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
+			(extract(epoch FROM `+nextAttempt+`) * 1000000)::bigint,
 			(extract(epoch FROM p.dead_at) * 1000000)::bigint,
 			COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN $2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`,
 		keyList(keys), messages)
 }
+
+// nextAttempt is the earliest time of the next attempt at a message p. If p waits for its ordering key, only a delay
+// gives it such a time.
+const nextAttempt = `CASE WHEN p.owner IS NULL
+	THEN COALESCE(p.due_at, CASE WHEN p.dead_at IS NULL AND p.not_before > now() THEN p.not_before END) END`
 
 // attempted is true for a message p that has had an attempt that counts. It is also true while p waits for a delay
 // after an attempt that did not count (see queue.Postponed).

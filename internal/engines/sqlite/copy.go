@@ -1,6 +1,21 @@
 package sqlite
 
-import "github.com/watermill-inbox/inbox/internal/ops/operator"
+import (
+	"cmp"
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var _ operator.FileLocker = Engine{}
+
+// FileLockedByReads returns the path of the inbox's file, or "" if the database is in WAL mode or in memory.
+func (Engine) FileLockedByReads(ctx context.Context, tx *store.Tx) (string, error) {
+	return store.Get[string](ctx, tx,
+		`SELECT file FROM pragma_database_list, pragma_journal_mode(?1) WHERE name = ?1 AND journal_mode <> 'wal'`,
+		cmp.Or(tx.Tables.Ledger.Schema, "main"))
+}
 
 // CopyStatements returns the statements that read and write a part of the inbox when it is copied between databases.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {

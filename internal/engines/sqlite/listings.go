@@ -64,11 +64,16 @@ func (Engine) Entries(
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
 			{ms:received_at} * 1000, {ms:processed_at} * 1000,
-			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0),
+			`+nextAttempt+` * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0),
 			COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
 }
+
+// nextAttempt is the earliest time of the next attempt at a message p. If p waits for its ordering key, only a delay
+// gives it such a time.
+const nextAttempt = `CASE WHEN p.owner IS NULL
+	THEN COALESCE(p.due_at, CASE WHEN p.dead_at IS NULL AND p.not_before > {now} THEN p.not_before END) END`
 
 // attempted is true for a message p that has had an attempt that counts. It is also true while p waits for a delay
 // after an attempt that did not count (see queue.Postponed).

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/google/uuid"
 
@@ -58,7 +59,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 		return 0, err
 	}
 
-	report, err := o.Report(ctx)
+	report, err := o.Report(WithFullCounts(ctx)) // a limited count could miss a lease
 	if err != nil {
 		return 0, err
 	}
@@ -117,6 +118,8 @@ var (
 	errSameInbox  = errors.New("the source and the destination are the same inbox")
 	errUnfinished = errors.New("the destination has unfinished events, which would be handled again: " +
 		"copy to empty tables")
+	errSameFile = errors.New("a copy within one SQLite file would wait for its own lock: " +
+		"set PRAGMA journal_mode=WAL, for example with _pragma=journal_mode(wal) in the DSN")
 )
 
 // checkCopy fails unless both inboxes are migrated and distinct, and the destination has no unfinished events.
@@ -147,6 +150,39 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 		return errSameInbox
 	case len(unfinished) > 0:
 		return errUnfinished
+	}
+
+	return o.checkFiles(ctx, to)
+}
+
+// FileLocker is an engine whose readers may lock a whole file against writers.
+type FileLocker interface {
+	// FileLockedByReads returns the path of the inbox's file, or "" if reading it does not block writers.
+	FileLockedByReads(ctx context.Context, tx *store.Tx) (string, error)
+}
+
+// checkFiles fails if reading the source would block the writes to the destination.
+func (o *Operator) checkFiles(ctx context.Context, to *store.DB) error {
+	var files [2]os.FileInfo
+
+	for i, side := range []*store.DB{o.db, to} {
+		engine, ok := side.Engine.(FileLocker)
+		if !ok {
+			return nil
+		}
+
+		path, err := store.Query(ctx, side, func(tx *store.Tx) (string, error) {
+			return engine.FileLockedByReads(ctx, tx)
+		})
+		if err != nil || path == "" {
+			return err
+		}
+
+		files[i], _ = os.Stat(path) // SameFile is false for a file that the operating system does not know
+	}
+
+	if os.SameFile(files[0], files[1]) {
+		return errSameFile
 	}
 
 	return nil

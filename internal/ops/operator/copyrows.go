@@ -138,5 +138,7 @@ func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, c *chunk
 		}
 	}
 
+	store.NoteProgress(ctx) // CopyUnfinished commits only at its end
+
 	return n, nil
 }

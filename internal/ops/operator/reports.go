@@ -55,6 +55,24 @@ const (
 	maxCountedOfQueue = 1_000
 )
 
+type fullCountsKey struct{}
+
+// WithFullCounts returns a context with which Report counts all messages, for decisions that a lower bound cannot make.
+func WithFullCounts(ctx context.Context) context.Context {
+	return context.WithValue(ctx, fullCountsKey{}, true)
+}
+
+// leastCounted returns how many messages of each kind a report may count in a queue, however many queues there are.
+func leastCounted(ctx context.Context) int {
+	const all = 1 << 30
+
+	if ctx.Value(fullCountsKey{}) != nil {
+		return all
+	}
+
+	return maxCountedOfQueue
+}
+
 // Report counts messages, and describes the upkeep and the size of the tables.
 func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	if !o.db.HasShards() {
@@ -73,7 +91,7 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 
 func (o *Operator) reportShard(ctx context.Context) (Report, error) {
 	return store.Query(ctx, o.db, func(tx *store.Tx) (r Report, err error) {
-		r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue)
+		r.Consumers, err = o.Stats(ctx, tx, maxCounted, leastCounted(ctx))
 		if err != nil {
 			return r, err
 		}

@@ -1,0 +1,22 @@
+package bridge
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Patience returns how long a tool waits for the database before it tells the operator: 10 s, except in tests.
+func Patience(ctx context.Context) time.Duration { return timing.Patience(ctx) }
+
+// WithProgress returns a context with which the methods of Inbox call advanced whenever the database has completed a
+// part of their work. The calls may be concurrent.
+func WithProgress(ctx context.Context, advanced func()) context.Context {
+	return store.WithProgress(ctx, advanced)
+}
+
+// WithFullCounts returns a context with which Inbox.Stats and Inbox.Health read all stored messages.
+func WithFullCounts(ctx context.Context) context.Context { return operator.WithFullCounts(ctx) }
