@@ -41,9 +41,14 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 		return
 	}
 
+	ctx, cancel := limitAction(r.Context())
+	defer cancel()
+
+	r = r.WithContext(ctx)
+
 	next, err := do.run(c, r)
 	if err != nil {
-		c.answerProblem(w, r, err)
+		c.answerProblem(w, r, explainTimeout(ctx, err))
 
 		return
 	}

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or
@@ -72,9 +72,6 @@ var pages = map[string]struct {
 	"upkeep":      {"Upkeep", (*console).upkeep},
 }
 
-// pageTimeout is how long a page waits for the database.
-const pageTimeout = 10 * time.Second
-
 // ServeHTTP routes a request by the last element of its path: to the stylesheet, to a page for GET and HEAD, or to an
 // action for POST.
 func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -124,12 +121,14 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (c *console) servePage(w http.ResponseWriter, r *http.Request, name string) {
 	p := pages[name]
 
-	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
+	limit := bridge.Patience(r.Context())
+
+	ctx, cancel := context.WithTimeoutCause(r.Context(), limit, noAnswer(limit))
 	defer cancel()
 
 	data, err := p.read(c, ctx, r)
 	if err != nil {
-		c.answerProblem(w, r, err)
+		c.answerProblem(w, r, explainTimeout(ctx, err))
 
 		return
 	}

@@ -41,10 +41,14 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		{State: inbox.StateReceived, Meaning: "received or postponed"},
 	}
 
+	hasUncounted := false // a state whose count is 0 may then have events
+
 	for _, s := range stats.Consumers {
 		if p.Consumer != "" && s.Consumer != p.Consumer {
 			continue
 		}
+
+		hasUncounted = hasUncounted || s.AtLeast
 
 		for i, n := range []int64{s.Waiting, s.Leased, s.Received} {
 			p.States[i].Count += n
@@ -65,7 +69,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		return nil, problem{http.StatusNotFound, "Unknown state", "Unprocessed events are received, leased or waiting."}
 	}
 
-	if p.States[i].Count > 0 {
+	if p.States[i].Count > 0 || hasUncounted {
 		p.eventList, err = c.list(ctx, searchTimeout, inbox.Filter{State: p.State, Consumer: p.Consumer, Brief: true})
 	}
 
