@@ -82,7 +82,14 @@ func (a *app) exportOlder(ctx context.Context, age time.Duration, bucket, prefix
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
-	return a.purgeOlder(ctx, age, inbox.WithArchive(store.Write))
+	write := func(ctx context.Context, entries []inbox.Entry) error {
+		a.waits.bucketCalls.Add(1)
+		defer a.waits.bucketCalls.Add(-1)
+
+		return store.Write(ctx, entries)
+	}
+
+	return a.purgeOlder(ctx, age, inbox.WithArchive(write))
 }
 
 func (a *app) archiveSearch(prefix *string) *cobra.Command {
@@ -142,7 +149,7 @@ func (a *app) printArchived(ctx context.Context, store *archive.Archive, q archi
 		failures int
 	)
 
-	for e, err := range searchInAnyCase(ctx, store, q) {
+	for e, err := range a.waits.forBucket(searchInAnyCase(ctx, store, q)) {
 		if err != nil { // continue, because another object may have the event
 			firstErr = cmp.Or(firstErr, err)
 
@@ -181,6 +188,23 @@ func (a *app) printArchived(ctx context.Context, store *archive.Archive, q archi
 			"nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
 	default:
 		return answerNo("nothing in the archive matches")
+	}
+}
+
+// forBucket counts the time between the results of a search as a wait for the bucket.
+func (w *waits) forBucket(results iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		w.bucketCalls.Add(1)
+		defer w.bucketCalls.Add(-1)
+
+		results(func(e inbox.Entry, err error) bool {
+			w.advance()
+
+			w.bucketCalls.Add(-1)
+			defer w.bucketCalls.Add(1)
+
+			return yield(e, err)
+		})
 	}
 }
 

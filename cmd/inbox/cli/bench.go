@@ -133,7 +133,7 @@ func (a *app) meanRates(
 			// Each round starts with another contestant, so that the order favours none of them.
 			c := (i + round) % len(contestants)
 
-			rate, err := contestants[c].rate(ctx, duration, inFlight)
+			rate, err := a.rate(ctx, contestants[c], duration, inFlight)
 			if err != nil {
 				bar.end()
 
@@ -151,7 +151,7 @@ func (a *app) meanRates(
 }
 
 // rate repeats c.do for the duration, and returns the calls per second. inFlight is the number of concurrent calls.
-func (c contestant) rate(ctx context.Context, duration time.Duration, inFlight int) (float64, error) {
+func (a *app) rate(ctx context.Context, c contestant, duration time.Duration, inFlight int) (float64, error) {
 	var (
 		all  sync.WaitGroup
 		done atomic.Int64
@@ -169,6 +169,7 @@ func (c contestant) rate(ctx context.Context, duration time.Duration, inFlight i
 				}
 
 				done.Add(1)
+				a.waits.advance()
 			}
 		})
 	}

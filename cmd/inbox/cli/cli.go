@@ -8,6 +8,10 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Main runs the command that the process was started with, handles its signals, and exits.
@@ -25,15 +29,31 @@ func Main() {
 func Run(
 	ctx context.Context, args []string, getenv func(name string) string, stdin io.Reader, stdout, stderr io.Writer,
 ) (code int) {
+	stderr = synchronized(stderr)
 	a := &app{getenv: getenv, in: stdin, out: stdout, err: stderr}
-	defer a.close()
+	a.waits = &waits{err: stderr, patience: bridge.Patience(ctx)}
 
 	root := a.root()
 	root.SetArgs(append([]string{}, args...)) // never nil, which would make cobra read os.Args
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
-	command, err := root.ExecuteContextC(ctx)
+	var (
+		command *cobra.Command
+		err     error
+	)
+
+	gaveUp := a.waits.run(ctx, func(ctx context.Context) {
+		defer a.close()
+
+		command, err = root.ExecuteContextC(bridge.WithProgress(ctx, a.waits.advance))
+	})
+	if gaveUp != nil {
+		a.printError(gaveUp)
+
+		return exitFailed
+	}
+
 	code, err = a.classify(ctx, command.CommandPath(), err)
 	if err != nil {
 		a.printError(err)

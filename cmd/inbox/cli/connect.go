@@ -47,6 +47,9 @@ func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbo
 		return nil, err
 	}
 
+	// The prepared statements serve handlers. On a locked table, preparing them delays every transaction by 10 s.
+	opts = append(opts, inbox.WithoutPreparedStatements())
+
 	a.db, ib, err = a.connectTo(ctx, dsn, a.flags.table, opts...)
 
 	return ib, err
@@ -77,7 +80,7 @@ func (a *app) connectTo(
 				err)
 		}
 
-		needed, err := adaptToServer(ctx, c, table)
+		needed, err := a.adaptToServer(ctx, c, table)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -96,6 +99,7 @@ func (a *app) connectTo(
 	}
 
 	a.closers = append(a.closers, db)
+	a.waits.addDatabase(database{pool: db, driver: driver, dsn: dsn, table: table})
 	db.SetMaxOpenConns(4)
 
 	ib, err = inbox.New(db, dialect, append([]inbox.Option{inbox.WithTable(table)}, opts...)...)

@@ -41,12 +41,14 @@ func mysqlConfig(dsn string) (*mysql.Config, error) {
 
 // adaptToServer connects once to inspect the server and the table. It adds ANSI_QUOTES to c unless the server is
 // Vitess. If the table has a shard key, it returns the option that tells the inbox the key's type.
-func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.Option, error) {
+func (a *app) adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.Option, error) {
 	db, err := sql.Open("mysql", c.FormatDSN())
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
+
+	a.waits.addDatabase(database{pool: db, driver: "mysql", dsn: c.FormatDSN(), table: table})
 
 	if err := db.PingContext(ctx); err != nil {
 		return nil, err

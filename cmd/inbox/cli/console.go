@@ -65,6 +65,8 @@ see docs/console.md.`,
 				return usageError{err}
 			}
 
+			a.waits.forgetDatabases() // each page reports its own waits
+
 			return a.serve(c.Context(), listen, pages)
 		},
 	}

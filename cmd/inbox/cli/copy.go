@@ -51,7 +51,7 @@ func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
 
 	table := cmp.Or(a.getenv("INBOX_NEW_TABLE"), a.flags.table)
 
-	_, ib, err := a.connectTo(ctx, dsn, table)
+	_, ib, err := a.connectTo(ctx, dsn, table, inbox.WithoutPreparedStatements()) // as in connect
 	if err != nil {
 		return nil, err
 	}

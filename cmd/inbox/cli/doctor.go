@@ -28,6 +28,8 @@ The command changes nothing. Its exit code is 1 if it finds a problem. Hints on
 performance go to the standard error, and do not change the exit code.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			a.waits.isCheck.Store(true)
+
 			ib, err := a.connect(c.Context())
 			if err != nil {
 				return err

@@ -34,10 +34,13 @@ func (p *progress) at(done int64) {
 // show shows how many items are done. share is the finished part of the work, from 0 to 1; if it is above 0, show also
 // estimates the remaining time. It prints at most five times per second.
 func (p *progress) show(done int64, share float64) {
+	p.app.waits.advance()
+
 	if !isTerminal(p.app.err) || time.Since(p.shown) < 200*time.Millisecond {
 		return
 	}
 
+	p.app.waits.drawn.Store(true)
 	p.shown = time.Now()
 	took := time.Since(p.began)
 	rate := float64(done) / max(took.Seconds(), 0.001)

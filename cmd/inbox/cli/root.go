@@ -15,6 +15,7 @@ type app struct {
 	getenv   func(name string) string
 	in       io.Reader
 	out, err io.Writer
+	waits    *waits
 	flags    struct {
 		dsn, dsnFile, table string
 		json                bool
@@ -47,7 +48,7 @@ Other users of the machine can see --dsn in the process list.
 
 Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 
-` + exitHelp,
+` + waitsHelp + "\n\n" + exitHelp,
 		Version:       version(),
 		SilenceUsage:  true,
 		SilenceErrors: true,

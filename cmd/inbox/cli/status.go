@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"context"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 func (a *app) status() *cobra.Command {
@@ -35,28 +38,28 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 				return usage("--watch must be positive, and --fail-if-dead must not be negative")
 			}
 
+			a.waits.isCheck.Store(watch == 0)
+
 			ib, err := a.open(c.Context())
 			if err != nil {
 				return err
 			}
 
+			tolerance := max(failIfStale, 0)
+			if watch == 0 {
+				return a.checkStatus(c.Context(), ib, tolerance, failIfDead)
+			}
+
 			for {
-				health, err := ib.Health(c.Context(), max(failIfStale, 0))
+				a.waits.drawn.Store(true)
+
+				health, activity, err := readStatus(c.Context(), ib, tolerance)
 				if err != nil {
 					return err
 				}
 
-				activity, err := ib.Activity(c.Context())
-				if err != nil {
+				if err := a.printStatus(health, activity, true); err != nil {
 					return err
-				}
-
-				if err := a.printStatus(health, activity, watch > 0); err != nil {
-					return err
-				}
-
-				if watch == 0 {
-					return checkFailConditions(health, failIfStale > 0, failIfDead)
 				}
 
 				select {
@@ -76,6 +79,49 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	return c
 }
 
+func readStatus(ctx context.Context, ib *inbox.Inbox, tolerance time.Duration) (inbox.Health, []inbox.Activity, error) {
+	activity, err := ib.Activity(ctx)
+	if err != nil {
+		return inbox.Health{}, nil, err
+	}
+
+	health, err := ib.Health(ctx, tolerance)
+
+	return health, activity, err
+}
+
+// checkStatus prints the status once, and applies --fail-if-stale and --fail-if-dead unless they are 0.
+func (a *app) checkStatus(ctx context.Context, ib *inbox.Inbox, stale time.Duration, dead int64) error {
+	health, activity, err := readStatus(ctx, ib, stale)
+	if err != nil {
+		return err
+	}
+
+	verdict := checkFailConditions(health, stale > 0, dead)
+
+	// A lower bound can prove that a check fails, but not that it passes.
+	hasCondition := stale > 0 || dead > 0
+	if hasCondition && verdict == nil && hasLowerBounds(health) {
+		full, err := ib.Health(bridge.WithFullCounts(ctx), stale)
+		if err != nil {
+			verdict = err
+		} else {
+			health = full
+			verdict = checkFailConditions(full, stale > 0, dead)
+		}
+	}
+
+	if err := a.printStatus(health, activity, false); err != nil {
+		return err
+	}
+
+	return verdict
+}
+
+func hasLowerBounds(health inbox.Health) bool {
+	return slices.ContainsFunc(health.Stats.Consumers, func(s inbox.ConsumerStats) bool { return s.AtLeast })
+}
+
 // checkFailConditions gives a negative answer if a check for cron jobs and probes fails. With failOnAlarm, which
 // --fail-if-stale sets, any alarm fails the check. If dead is positive, that many dead letters or more fail it too.
 func checkFailConditions(health inbox.Health, failOnAlarm bool, dead int64) error {
@@ -89,7 +135,7 @@ func checkFailConditions(health inbox.Health, failOnAlarm bool, dead int64) erro
 	}
 
 	if dead > 0 && letters >= dead {
-		return answerNo("there are %d dead letters", letters)
+		return answerNo("there are %s dead letters", formatCount(letters, hasLowerBounds(health)))
 	}
 
 	return nil
