@@ -131,6 +131,11 @@ func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool
 	within := scope{}
 
 	if !scan {
+		// Wait for a locked table first, so that the time limit does not turn the lock into a negative answer.
+		if _, err := entriesByKey(ctx, ib, inbox.KeyOf(ev)); err != nil {
+			return nil, err
+		}
+
 		var cancel context.CancelFunc
 
 		search, cancel = context.WithTimeout(ctx, scanTimeout)
@@ -139,7 +144,7 @@ func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool
 		within = scope{consumer: ev.Consumer, source: ev.Source}
 	}
 
-	entries, err := collect(ib.Entries(search, inbox.Filter{EventID: ev.ID, Limit: most, Brief: true}))
+	entries, err := collect(ib.Entries(search, inbox.Filter{EventID: ev.ID, Brief: true}))
 
 	switch {
 	case err != nil && errors.Is(search.Err(), context.DeadlineExceeded):
@@ -151,6 +156,7 @@ func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool
 	}
 
 	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return !within.contains(e) })
+	entries = entries[:min(len(entries), most)]
 
 	return entriesByKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
 }

@@ -194,6 +194,33 @@ func TestALockedLedgerDelaysNoCommandThatDoesNotReadIt(t *testing.T) {
 	})
 }
 
+func TestShowWaitsForALockedLedger(t *testing.T) {
+	t.Parallel()
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "instead of answering no", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		s.pileUp(t, pile{count: 1, received: 2020, due: 2020})
+		unlock := lockTables(t, db, "inbox")
+
+		c := s.startCommand(t, 4*time.Second, "show 0") // longer than the search's own limit
+		require.Eventually(t, "a line", func() bool { return c.err.End() != "" })
+		unlock()
+		require.Equal(t, "exit code", require.Await(t, "the end", c.code), 0)
+	})
+}
+
+func TestShowFindsAnyOfManyConsumers(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t, testdb.Open(t, testdb.SQLite))
+	s.pileUp(t, pile{count: 150, received: 2020, due: 2020})
+	s.Exec(t, "UPDATE "+s.Table("inbox")+" SET consumer = event_id, event_id = 'e1'")
+
+	for _, consumer := range []string{"0", "99", "149"} {
+		c := s.startCommand(t, time.Minute, "show e1 --consumer="+consumer)
+		require.Equal(t, "exit code for consumer "+consumer, require.Await(t, "the end", c.code), 0)
+	}
+}
+
 func TestTheConsoleAnswers(t *testing.T) {
 	t.Parallel()
 	forEachIncident(t, pgxAndMySQL, func(t *testing.T, i incident) {
