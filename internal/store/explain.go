@@ -37,7 +37,8 @@ var explanations = map[Meaning]error{
 // because it may affect only one kind of event.
 var errForbidden = errors.New("the inbox's role lacks a privilege, see docs/security.md")
 
-var errRerouted = errors.New("the event's partition was created concurrently")
+var errRerouted = errors.New("the event's partition is being created " +
+	"(if this persists, run Inbox.Migrate with WithPartitioning as the tables' owner)")
 
 var errUnprepared = errors.New("a proxy such as PgBouncer before 1.21 does not keep prepared statements: " +
 	"use inbox.WithoutPreparedStatements and, with pgx, default_query_exec_mode=cache_describe")

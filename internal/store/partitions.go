@@ -22,6 +22,7 @@ type Partitioner interface {
 	Attach(ctx context.Context, run Run) error
 	// MakePartitions creates a partition for each of the sorted ranges. It skips a range that already has a partition,
 	// or has events in the default partition. Until it is done, events of a range without a partition may be refused.
+	// Without ranges, it only ends such refusals, whichever process has caused them.
 	MakePartitions(ctx context.Context, run Run, ranges []Range) error
 	// EmptyPartition deletes all events of a partition at once, and then their outputs, if all events were processed
 	// before the cutoff. From then on, a redelivered event counts as new.

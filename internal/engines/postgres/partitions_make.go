@@ -24,7 +24,8 @@ import (
 // nextStep derives each step from the catalog. So if the process dies, the next process continues.
 //
 // The constraint refuses every event of a period until the period's partition exists. So it is dropped after a failure,
-// even if ctx has ended. If that fails too, the error says how to drop it.
+// even if ctx has ended. If that fails too, the error says how to drop it. After a crash, the first process whose event
+// is refused drops it, see [store.DB.Retry].
 func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []store.Range) (err error) {
 	var dropConstraint string // the statement for the error text; "" until a step has begun
 

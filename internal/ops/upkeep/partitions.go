@@ -1,10 +1,10 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -217,33 +217,9 @@ func (u *Upkeep) ListPartitions(ctx context.Context) ([]store.Partition, error) 
 	})
 }
 
-// Waiting for an exclusive lock makes all consumers wait. These waits are therefore short, and are repeated after
-// pauses in which the consumers go on. A wait has to outlast the consumers' transactions, though, so its limit doubles
-// now and then, from 50 to 200 ms. If a transaction never gets its locks, the next pass tries again.
-const (
-	lockAttempts = 20
-	lockDoubles  = 7 // the limits double after this many attempts
-)
-
 // inTxWithLockRetries is like inTx, and repeats a transaction that did not get its locks in time.
 func (u *Upkeep) inTxWithLockRetries(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
-	for attempt := 1; ; attempt++ {
-		// The limits double only if they include a statement limit, which the engine sets for statements that hold a
-		// lock which others need.
-		if limits.Statement > 0 && attempt%lockDoubles == 0 {
-			limits.Lock *= 2
-			limits.Statement *= 2
-		}
+	limits.Lock = cmp.Or(limits.Lock, lockWait)
 
-		err := u.inTx(ctx, limits, fn)
-		if err == nil || attempt == lockAttempts || ctx.Err() != nil {
-			return err
-		}
-
-		if meaning := u.DB.Engine.ClassifyError(err); meaning != store.Locked && meaning != store.Canceled {
-			return err
-		}
-
-		store.Sleep(ctx, rand.N(u.DB.Timing.LockPause))
-	}
+	return u.DB.WithLockRetries(ctx, limits, fn)
 }

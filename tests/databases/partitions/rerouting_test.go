@@ -21,7 +21,7 @@ func TestAClaimThatWaitsForItsPartition(t *testing.T) {
 			}
 		})
 	}))
-	forOneDriver(t, "is redelivered if no retry is left", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "is handled even if no retry is left", func(t *testing.T, db *testdb.DB) {
 		attachDuringRetry(t, db, 10, func(ib *inbox.Inbox, event string) { (&load{db: db}).deliver(t, ib, event) })
 	})
 }
