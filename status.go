@@ -54,9 +54,9 @@ type Stats struct {
 type ConsumerStats struct {
 	Consumer                        string
 	Received, Leased, Waiting, Dead int64
-	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages. If
-	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be
-	// older.
+	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages, see
+	// also [RetryAfter]. If AtLeast is set, messages that are being attempted, or that wait for their turn with an
+	// ordering key, may be older.
 	OldestUnprocessed time.Duration
 	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages
 	// per category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four

@@ -61,3 +61,12 @@ func Lag(ctx context.Context, created time.Time) time.Duration {
 
 	return max(0, time.Since(created))
 }
+
+// planningTime is how long inbox.RetryAfter can keep an event from counting as late. Polling looks the same as a
+// dependency that stays down, and neither makes a dead letter, so only this limit brings an operator.
+const planningTime = time.Hour
+
+// mayPlanWait reports whether the event has first become due less than planningTime ago.
+func (d *delivery) mayPlanWait() bool {
+	return time.Since(d.Received) < planningTime || time.Since(d.DelayEnd) < planningTime
+}

@@ -59,7 +59,8 @@ var shorthands = strings.NewReplacer(
 		fingerprint INT PATH '$[5]'[[, shard_key VARCHAR(510) PATH '$[6]']]`),
 	"{owned}",
 	listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
-		delay BIGINT PATH '$[4]', error VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[5]'`)+`
+		delay BIGINT PATH '$[4]', error VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[5]',
+		planned VARCHAR(5) PATH '$[6]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key)
 			ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
 )

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/hex"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -372,7 +373,9 @@ func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.C
 	})
 
 	return released, tx.Run(ctx, release, list(completions, func(c queue.Completion) []any {
-		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err)
+		planned := strconv.FormatBool(c.Planned)
+
+		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err, planned)
 	}))
 }
 
@@ -388,6 +391,7 @@ const (
 		p.rejected = ` + outcome + ` = 'rejected',
 		p.last_error = COALESCE(NULLIF(r.error, ''), p.last_error,
 			CASE WHEN ` + outcome + ` <> 'returned' THEN 'message was nacked' END),
+		p.not_before = CASE WHEN r.planned = 'true' THEN {now} + INTERVAL r.delay MICROSECOND ELSE p.not_before END,
 		p.due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + INTERVAL r.delay MICROSECOND
 			WHEN ` + outcome + ` = 'returned' THEN LEAST({now}, COALESCE(l.received_at, {now})) END`
 )

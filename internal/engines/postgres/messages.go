@@ -306,7 +306,7 @@ func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.
 // remain to be published. Such a message becomes a dead letter if its outcome is [queue.Undeliverable], and is retried
 // after any other outcome.
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
-	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
+	return tx.Keys(ctx, release, columnArrays(completions, 7, func(c queue.Completion) []string {
 		return []string{
 			c.Key.String(),
 			c.Owner.String(),
@@ -314,6 +314,7 @@ func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Com
 			string(c.Outcome),
 			strconv.FormatInt(c.Delay.Milliseconds(), 10),
 			c.Err,
+			strconv.FormatBool(c.Planned),
 		}
 	})...)
 }
@@ -326,16 +327,17 @@ const release = `WITH known AS MATERIALIZED (
 			due_at = CASE WHEN c.outcome IN ('retry', 'postponed') THEN now() + c.delay * interval '1 ms'
 				WHEN c.outcome = 'returned'
 					THEN LEAST(now(), (SELECT k.received_at FROM known AS k WHERE k.key = p.key)) END,
+			not_before = CASE WHEN c.planned THEN now() + c.delay * interval '1 ms' ELSE p.not_before END,
 			dead_at = CASE WHEN c.outcome IN ('dead', 'exhausted', 'rejected') THEN now() END,
 			rejected = c.outcome = 'rejected',
 			last_error = COALESCE(NULLIF(c.error, ''), p.last_error,
 				CASE WHEN c.outcome <> 'returned' THEN 'message was nacked' END)
-		FROM (SELECT r.key, r.owner, r.lease, r.delay, r.error,
+		FROM (SELECT r.key, r.owner, r.lease, r.delay, r.error, r.planned,
 				CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
 					WHEN r.key IN (SELECT key FROM known WHERE processed_at IS NOT NULL) THEN 'retry'
 					ELSE r.outcome END AS outcome
-			FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::text[], $5::bigint[], $6::text[])
-				AS r (key, owner, lease, outcome, delay, error)) AS c
+			FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::text[], $5::bigint[], $6::text[], $7::boolean[])
+				AS r (key, owner, lease, outcome, delay, error, planned)) AS c
 		WHERE p.key = ANY($1::uuid[]) AND p.key = c.key AND p.owner = c.owner AND p.lease = c.lease RETURNING p.key
 	)
 	SELECT {keys} FROM released`

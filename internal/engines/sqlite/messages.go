@@ -216,12 +216,13 @@ func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Com
 			string(c.Outcome),
 			strconv.FormatInt(c.Delay.Milliseconds(), 10),
 			c.Err,
+			strconv.FormatBool(c.Planned),
 		}
 	}))
 }
 
-// In these statements, a row of the list has a lease token {0} to {2}, the outcome {3}, the delay {4} and the error
-// {5}.
+// In these statements, a row of the list has a lease token {0} to {2}, the outcome {3}, the delay {4}, the error {5},
+// and whether the wait is planned {6}.
 const (
 	outcome = `CASE WHEN {3} = 'undeliverable' THEN 'dead'
 		WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`
@@ -230,6 +231,7 @@ const (
 		due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + CAST({4} AS INTEGER)
 			WHEN ` + outcome + ` = 'returned'
 				THEN COALESCE((SELECT min({ms:received_at}, {now}) FROM {ledger} AS l WHERE l.key = p.key), {now}) END,
+		not_before = CASE WHEN {6} = 'true' THEN {now} + CAST({4} AS INTEGER) ELSE p.not_before END,
 		dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
 		rejected = ` + outcome + ` = 'rejected',
 		last_error = COALESCE(NULLIF({5}, ''), p.last_error,

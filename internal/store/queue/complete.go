@@ -16,6 +16,7 @@ type Completion struct {
 	Seq         int64 // see Leased.Seq
 	Outcome     Outcome
 	Delay       time.Duration // until the message is due again
+	Planned     bool          // with Postponed: the message ages only from the end of Delay, like a delayed message
 	Err         string        // becomes the message's last error
 	History     HistoryWrite  // zero if there is nothing to record
 	Blocks      bool          // as a dead letter, the message blocks its ordering key

@@ -106,7 +106,7 @@ func TestStats(t *testing.T) {
 		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Dead: 1}})
 	}))
 
-	testdb.ForEachDialect(t, "tell the age of an event that its handler has put off", pollingOften(func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "give no age to a new event that its handler has put off", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
@@ -117,10 +117,7 @@ func TestStats(t *testing.T) {
 
 		stats, err := p.Stats(t.Context())
 		require.OK(t, err)
-
-		if stats.Consumers[0].OldestUnprocessed == 0 {
-			t.Error("it has none")
-		}
+		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Waiting: 1}})
 	}))
 
 	testdb.ForEachDialect(t, "take a lease that has ended for an attempt that waits", pollingOften(func(t *testing.T, db *testdb.DB) {
