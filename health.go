@@ -80,7 +80,7 @@ const (
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, the alarm is raised at once
 // when no process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored
-// event, and otherwise after a minute. The retries of a consumer's only stored event count only towards [HealthBehind].
+// event, and otherwise after a minute. The retries of a single stored event count only towards [HealthBehind].
 // An alarm lasts until its cause is gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
@@ -224,7 +224,7 @@ func describeDoubts(a heartbeat.Availability, now time.Time) string {
 	isConfirmed := slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed })
 	brokerIsChecked := slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" })
 
-	switch last := max(a.LastSuccess, a.LastFailure); {
+	switch last := max(a.LastSuccess, a.LastFailure, a.LastPostponed); {
 	case !isConfirmed:
 		return "unconfirmed: " + a.Ready[0].Name() +
 			" is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
@@ -321,7 +321,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 // processStalls returns the stalls that the live processes report for a consumer.
 func (h Health) processStalls(consumer string, a heartbeat.Availability) (stalls []stall) {
 	stored := h.storedOf(consumer)
-	othersWait := stored.Received+stored.Leased+stored.Waiting > 1 // perhaps behind a failing event's ordering key
+	// Events behind a failing event's ordering key count as received, unlike the events that RetryAfter has postponed.
+	othersWait := stored.Received > 0 && stored.Received+stored.Leased+stored.Waiting > 1
 
 	for _, p := range h.Processes {
 		i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer })
@@ -331,7 +332,7 @@ func (h Health) processStalls(consumer string, a heartbeat.Availability) (stalls
 
 		c := p.Consumers[i]
 
-		// The retries of the only stored event are no stall. That event shows as a backlog, or as a dead letter.
+		// The retries of a single stored event are no stall. That event shows as a backlog, or as a dead letter.
 		retriesOneEvent := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
 		if slices.ContainsFunc(a.Ready, retriesOneEvent) && !othersWait {
 			c.FailingFor = 0

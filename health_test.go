@@ -105,7 +105,7 @@ func TestAFailingEventRaisesTheAlarmIfOthersWaitBehindIt(t *testing.T) {
 	for behind, want := range map[int64]HealthState{0: HealthOK, 74: HealthFailing} {
 		h := Health{
 			Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{failing}}},
-			Stats:     Stats{Consumers: []ConsumerStats{{Consumer: "billing", Waiting: 1, Received: behind}}},
+			Stats:     Stats{Consumers: []ConsumerStats{{Consumer: "billing", Waiting: 2, Received: behind}}}, // one is postponed
 		}
 
 		got := h.judge("billing", heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{retrying}}, time.Now(), 0)

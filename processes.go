@@ -81,7 +81,7 @@ type ProcessConsumer struct {
 	// do. Failed includes messages that could not be identified.
 	Succeeded, Failed, Duplicates int64
 	// LastSuccess and LastFailure are the times of the heartbeats that reported the latest success and failure, or
-	// zero.
+	// zero. LastFailure and FailingFor ignore the attempts that [RetryAfter] has postponed.
 	LastSuccess, LastFailure time.Time
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration

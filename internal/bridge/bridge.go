@@ -16,6 +16,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -37,3 +38,6 @@ func SetHandlerContext(messageCtx, handlerCtx context.Context) {
 func Lag(hookCtx context.Context, created time.Time) time.Duration {
 	return worker.Lag(hookCtx, created)
 }
+
+// IsPostponed tells the hook Failed whether the handler has postponed its event with inbox.RetryAfter.
+func IsPostponed(hookCtx context.Context) bool { return attempt.From(hookCtx).IsPostponed() }

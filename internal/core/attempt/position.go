@@ -168,6 +168,13 @@ func (p *Position) Dispatched() (*Attempt, bool) {
 	return nil, false
 }
 
+// IsPostponed reports whether the latest call of the handler has asked for a later attempt with inbox.RetryAfter.
+func (p *Position) IsPostponed() bool {
+	a, ok := p.Dispatched()
+
+	return ok && a.State().Call.Verdict.Postpone
+}
+
 // Enclosing returns the innermost position that matches, or nil. It tests p and the positions around p: the front of
 // the same attempt, and the attempts of outer middlewares. Every tested position has an attempt.
 func (p *Position) Enclosing(match func(*Position) bool) *Position {

@@ -17,9 +17,9 @@ import (
 //  3. noteRestartLoop looks for processes that keep dying soon after their start. A new process then looks ready, but
 //     is likely to die too.
 type Availability struct {
-	Ready, Unready, Ended    []Run      // the consumer's processes; Ended has the latest end first
-	LastSuccess, LastFailure store.Time // the latest times across these processes
-	Mark                     Mark       // an operator's statement that the consumer may be without a process
+	Ready, Unready, Ended                   []Run      // the consumer's processes; Ended has the latest end first
+	LastSuccess, LastFailure, LastPostponed store.Time // the latest times across these processes
+	Mark                                    Mark       // an operator's statement that the consumer may be without a process
 	// Unnamed reports that the consumer is only a placeholder for a program's handlers under the middleware, none of
 	// which has reported a message yet.
 	Unnamed bool
@@ -138,6 +138,7 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 		a.Since = max(a.Since, r.readyUntil(r.State.Readiness))
 		a.LastSuccess = max(a.LastSuccess, r.State.LastSuccess)
 		a.LastFailure = max(a.LastFailure, r.State.LastFailure)
+		a.LastPostponed = max(a.LastPostponed, r.State.LastPostponed)
 	}
 
 	slices.SortFunc(a.Ended, func(x, y Run) int { return cmp.Compare(y.At, x.At) })

@@ -106,6 +106,8 @@ type ConsumerState struct {
 	FailingSince store.Time `json:"failing_since,omitempty"` // restarts after a pause between failures
 	FirstFailure store.Time `json:"first_failure,omitempty"` // the first since the last success; see streak.go
 
+	LastPostponed store.Time `json:"last_postponed,omitempty"`
+
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
 	LongestEventID string        `json:"longest_event_id,omitempty"`
@@ -119,7 +121,8 @@ type ConsumerState struct {
 	StuckEventID string        `json:"stuck_event_id,omitempty"`
 	StuckError   string        `json:"stuck_error,omitempty"`
 
-	isOneStoredEvent bool // one stored event has caused all failures, so FirstFailure follows LastFailure
+	isOneStoredEvent bool  // one stored event has caused all failures, so FirstFailure follows LastFailure
+	postponed        int64 // the part of Failed that inbox.RetryAfter has caused
 }
 
 // Counts are the outcomes of attempts.
@@ -149,19 +152,27 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	s.LastFailure = previous.LastFailure
 	s.FailingSince = previous.FailingSince
 	s.FirstFailure = previous.FirstFailure
+	s.LastPostponed = previous.LastPostponed
+
+	postponed := s.postponed - previous.postponed
+	hasFailed := added.Failed > postponed
+
+	if postponed > 0 {
+		s.LastPostponed = now
+	}
 
 	if between(s.LastFailure, now) > maxRepeatPause {
 		s.FailingSince = 0
 	}
 
-	if added.Failed > 0 {
+	if hasFailed {
 		s.LastFailure = now
 		s.FailingSince = cmp.Or(s.FailingSince, now)
 		s.FirstFailure = cmp.Or(s.FirstFailure, now)
 	}
 
 	// Readers recognise the retries of one event by equal times, see [ConsumerState.IsRetryingOneEvent].
-	if added.Failed > 0 && s.isOneStoredEvent {
+	if hasFailed && s.isOneStoredEvent {
 		s.FirstFailure = now
 	}
 

@@ -30,6 +30,7 @@ type Consumer struct {
 	mu            sync.Mutex
 	running       map[Attempt]struct{}
 	attempts      uint64 // the number of attempts begun so far
+	postponed     int64  // the number of attempts that inbox.RetryAfter has ended; Failed excludes them
 	subscriptions []*readiness.Probe
 	hasSubscribed bool
 	stuck         stuckMessage
@@ -83,6 +84,15 @@ func (a Attempt) End() {
 	defer a.consumer.mu.Unlock()
 
 	delete(a.consumer.running, a)
+}
+
+// NotePostponed counts an attempt that inbox.RetryAfter has ended. It neither extends nor ends a series of failures.
+func (c *Consumer) NotePostponed(eventID string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.postponed++
+	c.streak.forgetAttempt(eventID)
 }
 
 // lasted returns the attempt's duration so far. If the consumer has had a success meanwhile, the time spent waiting
@@ -198,6 +208,9 @@ func (c *Consumer) observe() (s ConsumerState) {
 	if s.isOneStoredEvent && c.streak.isFailing(s.Counts) {
 		s.RetriedEventID = identity.Printable(c.streak.eventID)
 	}
+
+	s.postponed = c.postponed
+	s.Failed += c.postponed // readers get the same count as the hook Failed
 
 	// Take the first probe that is not nil.
 	probe := cmp.Or(c.subscriptions...)

@@ -34,6 +34,13 @@ func (s *streak) noteAttempt(eventID string, totals Counts) {
 	}
 }
 
+// forgetAttempt takes back noteAttempt, so that a postponed attempt does not account for another event's failure.
+func (s *streak) forgetAttempt(eventID string) {
+	if eventID == s.eventID && s.attempts > 0 {
+		s.attempts--
+	}
+}
+
 // isFailing reports whether the streak has a failure and no success.
 func (s *streak) isFailing(totals Counts) bool {
 	return totals.Succeeded == s.before.Succeeded && totals.Failed > s.before.Failed

@@ -9,11 +9,14 @@ import (
 func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 	t.Parallel()
 
-	// Letters are events that fail.
+	// Letters are events that fail, and "a?" postpones a.
 	for steps, want := range map[string]bool{
 		"a a a":                   true,
 		"a b success a a":         true,
 		"duplicate a duplicate a": true,
+		"b? a b? a b?":            true,
+		"a? b? a?":                false,
+		"a a? a? b":               false,
 		"a b":                     false,
 		"a b a a":                 false,
 		"a refused":               false,
@@ -28,7 +31,7 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 
 		for i, step := range strings.Fields(steps) {
 			if step != "refused" {
-				c.Begin(step, false, new(QueueTime)).End()
+				c.Begin(strings.TrimSuffix(step, "?"), false, new(QueueTime)).End()
 			}
 
 			switch step {
@@ -36,6 +39,8 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 				c.Succeeded.Add(1)
 			case "duplicate":
 				c.Duplicates.Add(1)
+			case "a?", "b?":
+				c.NotePostponed(step[:1])
 			default:
 				c.Failed.Add(1)
 			}

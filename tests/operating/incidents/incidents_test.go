@@ -106,6 +106,11 @@ var days = map[string]func(d *day){
 		d.publish(postponed)
 		d.expectOrdinary("healthy")
 	},
+	"two events are postponed": func(d *day) {
+		d.store(underAddHandler)
+		d.publish(postponed, postponed)
+		d.expectOrdinary("healthy")
+	},
 	"a stored event is slow, within its timeout": func(d *day) {
 		d.store(underSubscriber)
 		d.publish(slow)

@@ -1,6 +1,7 @@
 package onfailure_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -51,4 +52,70 @@ func (s *station) passThreeHours(t *testing.T) {
 
 	s.Exec(t, "UPDATE "+s.Table("inbox")+" SET received_at = "+received)
 	s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET due_at = due_at - "+hours+", not_before = not_before - "+hours)
+}
+
+func TestPostponedEvents(t *testing.T) {
+	t.Parallel()
+
+	start := func(t *testing.T, s *station) {
+		t.Helper()
+
+		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
+			return nil, inbox.RetryAfter(msg.Context(), time.Hour, errNoCustomer)
+		}
+		s.start(t)
+		s.deliver(t, "e1", "e2")
+	}
+
+	forEachMode(t, "are late only if they are postponed again after an hour", func(t *testing.T, s *station) {
+		ageAfter := func(runs int) (age time.Duration) {
+			require.Eventually(t, "both events wait", func() bool {
+				if s.ran("e1")+s.ran("e2") < 2*runs {
+					return false
+				}
+
+				stats, err := s.inbox.Stats(t.Context())
+				require.OK(t, err)
+
+				age = stats.Consumers[0].OldestUnprocessed
+
+				return stats.Consumers[0].Waiting == 2
+			})
+
+			return age
+		}
+
+		start(t, s)
+		require.Equal(t, "age during the first wait", ageAfter(1), 0)
+		s.passThreeHours(t)
+		require.Equal(t, "age during the second wait", ageAfter(2).Truncate(time.Hour), 2*time.Hour)
+	})
+
+	for handler, plain := range map[string]bool{"the middleware": false, "InTx": true} {
+		testdb.ForEach(t, []testdb.Engine{testdb.Default()}, "are not failing with "+handler, withStation(func(t *testing.T, s *station) {
+			s.plain = plain
+			start(t, s)
+			require.Eventually(t, "both attempts have ended", func() bool {
+				return s.Int(t, "SELECT count(last_error) FROM "+s.Table("inbox_payloads")) == 2
+			})
+
+			ended := make(chan error, 1)
+			go func() { ended <- s.inbox.Run(t.Context()) }()
+
+			t.Cleanup(func() { <-ended })
+
+			var health inbox.Health
+
+			require.Eventually(t, "a heartbeat", func() bool {
+				health, _ = s.inbox.Health(t.Context(), 0)
+
+				return len(health.Processes) > 0
+			})
+
+			reported := health.Processes[0].Consumers[0]
+			require.Equal(t, "attempts without a success", reported.Failed, 2)
+			require.Equal(t, "has never failed", reported.LastFailure.IsZero(), true)
+			require.Equal(t, "knows of the messages", strings.HasPrefix(health.Consumers[0].Cause, "last message"), true)
+		}))
+	}
 }
