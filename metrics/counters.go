@@ -8,7 +8,7 @@ import (
 
 // counters are the metrics that the hooks update.
 type counters struct {
-	processed, duplicates, collisions, failures, retries, dead, leasesLost *prometheus.CounterVec
+	processed, duplicates, collisions, failures, postponed, retries, dead, leasesLost *prometheus.CounterVec
 
 	purged, archived prometheus.Counter
 	passes           *prometheus.CounterVec
@@ -70,6 +70,7 @@ func newCounters(c config) counters {
 		collisions: ofConsumers("collisions_total", "Duplicates whose payload differed from the first delivery."),
 		failures: ofConsumers("failures_total",
 			"Failed attempts, after which the message is nacked or becomes a dead letter."),
+		postponed: ofConsumers("postponed_total", "Failed attempts whose handler has called RetryAfter."),
 		retries: ofConsumers("retries_total",
 			"Transactions retried after a serialization failure, a deadlock or a busy database."),
 		dead: ofConsumers("dead_letters_total", "Messages that became dead letters."),
@@ -95,7 +96,7 @@ func newCounters(c config) counters {
 
 // startAtZero exports the counters of a consumer as 0, because Prometheus sees no increase when a counter first appears
 // as 1. Most consumers never have a collision, so the collision counter is exported only after the first collision; its
-// alert allows for this.
+// alert allows for this. The same holds for postponed attempts.
 func (c *counters) startAtZero(consumer string) {
 	vecs := []*prometheus.CounterVec{c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost}
 	for _, vec := range vecs {
@@ -109,6 +110,7 @@ func (c *counters) all() []prometheus.Collector {
 		c.duplicates,
 		c.collisions,
 		c.failures,
+		c.postponed,
 		c.retries,
 		c.dead,
 		c.leasesLost,

@@ -88,7 +88,13 @@ func (m *Metrics) Hooks() inbox.Hooks {
 		},
 		Duplicate: count(c.duplicates),
 		Collision: count(c.collisions),
-		Failed:    countErrors(c.failures),
+		Failed: func(ctx context.Context, ev inbox.Event, _ error) {
+			c.failures.WithLabelValues(label(ev.Consumer)).Inc()
+
+			if bridge.IsPostponed(ctx) {
+				c.postponed.WithLabelValues(label(ev.Consumer)).Inc()
+			}
+		},
 		Retried:   countErrors(c.retries),
 		Dead:      countErrors(c.dead),
 		LeaseLost: count(c.leasesLost),

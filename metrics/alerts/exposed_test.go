@@ -58,7 +58,8 @@ func exposed(t *testing.T) (labels map[string][]string, series string) {
 		_, _ = handler(message.NewMessage("0197a3c2-8f00-7000-8000-000000000001", []byte(payload)))
 	}
 
-	bury(t, ib, "billing", message.NewMessage("e2", nil), errors.New("broken"))
+	fail(t, ib, "dead", func(context.Context) error { return errors.New("broken") })
+	fail(t, ib, "postponed", func(ctx context.Context) error { return inbox.RetryAfter(ctx, time.Hour, errors.New("busy")) })
 	requireOK(t, ib.Pause(t.Context(), "billing"))
 	failToPublish(t, ib)
 
@@ -274,12 +275,12 @@ func failToPublish(t *testing.T, ib *inbox.Inbox) {
 	requireOK(t, publisher.Close()) // records the failure
 }
 
-// bury makes a dead letter of a message.
-func bury(t *testing.T, ib *inbox.Inbox, consumer string, msg *message.Message, cause error) {
+// fail delivers an event that has only one attempt to a handler that fails.
+func fail(t *testing.T, ib *inbox.Inbox, id string, handle func(context.Context) error) {
 	t.Helper()
 
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	sub, err := ib.Subscriber(consumer, broker, inbox.WithMaxAttempts(1), inbox.WithStoreOnFailure())
+	sub, err := ib.Subscriber("billing", broker, inbox.WithMaxAttempts(1), inbox.WithStoreOnFailure())
 	requireOK(t, err)
 
 	delivered, err := sub.Subscribe(t.Context(), "orders")
@@ -287,11 +288,11 @@ func bury(t *testing.T, ib *inbox.Inbox, consumer string, msg *message.Message, 
 
 	go func() {
 		failing := <-delivered
-		_, _ = ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, cause })(failing)
+		_, _ = ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, handle(msg.Context()) })(failing)
 		failing.Nack()
 	}()
 
-	requireOK(t, broker.Publish("orders", msg)) // returns when the message has been acked
+	requireOK(t, broker.Publish("orders", message.NewMessage(id, nil))) // returns when the message has been acked
 	requireOK(t, sub.Close())
 	requireOK(t, broker.Close())
 }

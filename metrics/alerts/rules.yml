@@ -3,6 +3,10 @@
 #
 # Each service has its own alerts: series are aggregated only across processes, which the labels instance and pod
 # identify. If your processes differ in another label, add it to every "without" clause.
+#
+# A failed scrape has no series, and a scrape with a slow query lacks the gauges from the database. Such a gap would restart an
+# alert's wait, so last_over_time bridges up to three minutes. For a series that disappears with its problem, the last value counts
+# only while inbox_up is 1 in no process.
 groups:
   - name: inbox
     rules:
@@ -26,22 +30,28 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxconsumerunhealthy
 
       # A consumer with any success counts as healthy, although a poison queue may take most of its events.
+      # Attempts that RetryAfter postpones count only in the second term: nothing succeeds, and ten or more events wait, and keep
+      # getting more. From 1,000 events on, the count may be a lower bound that no longer grows.
       - alert: InboxMostAttemptsFail
         expr: |
-          sum without (instance, pod) (rate(inbox_failures_total[5m])) > 0.05
-            > sum without (instance, pod) (rate(inbox_processed_total[5m]) > 0)
+          sum without (instance, pod) (rate(inbox_failures_total[5m]) - rate(inbox_postponed_total[5m]) or rate(inbox_failures_total[5m])) > 0.05
+              > sum without (instance, pod) (rate(inbox_processed_total[5m]) > 0)
+            or sum without (instance, pod) (rate(inbox_postponed_total[5m])) > 0
+              and max without (instance, pod, state) (max_over_time(inbox_unfinished_events{state="waiting"}[5m]))
+                > clamp(max without (instance, pod, state) (max_over_time(inbox_unfinished_events{state="waiting"}[5m] offset 5m)), 9, 999)
+              unless sum without (instance, pod) (rate(inbox_processed_total[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: most attempts of {{ $labels.consumer }} fail."
-          description: Some events succeed, but more attempts fail. The poison queue or the dead letters have the errors.
+          description: More attempts fail than succeed, or postponed events pile up. `inbox stale`, the dead letters or the poison queue have the errors.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxmostattemptsfail
 
       # Processes may be gone because a deploy has changed another label. Then there are others, with labels that are new since yesterday.
       # They may also be gone if the last processes that were scraped ran only marked consumers.
       - alert: InboxDatabaseNotReached
         expr: |
-          max without (instance, pod) (inbox_up) == 0
+          (max without (instance, pod) (inbox_up) or max without (instance, pod) (last_over_time(inbox_up[3m]))) == 0
             or max without (instance, pod) (last_over_time(inbox_up[23h]))
               unless max without (instance, pod) (inbox_up)
               unless on (job, namespace, inbox) (max without (instance, pod) (inbox_up) unless max without (instance, pod) (inbox_up offset 1d))
@@ -55,8 +65,8 @@ groups:
 
       - alert: InboxDatabaseNotReachedBySome
         expr: |
-          count without (instance, pod) (inbox_up == 0)
-            unless max without (instance, pod) (inbox_up) == 0
+          count without (instance, pod) (last_over_time(inbox_up[3m]) == 0)
+            unless max without (instance, pod) (last_over_time(inbox_up[3m])) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -65,7 +75,7 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdatabasenotreachedbysome
 
       - alert: InboxSubscriberNotReady
-        expr: count without (instance, pod) (inbox_subscriber_ready == 0)
+        expr: count without (instance, pod) (last_over_time(inbox_subscriber_ready[3m]) == 0)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -75,8 +85,10 @@ groups:
 
       - alert: InboxEventsUnprocessed
         expr: |
-          max without (instance, pod) (inbox_oldest_unprocessed_seconds) > 600
-            unless max without (instance, pod) (inbox_paused) == 1
+          (max without (instance, pod) (inbox_oldest_unprocessed_seconds) > 600
+              or max without (instance, pod) (last_over_time(inbox_oldest_unprocessed_seconds[3m])) > 600
+                unless ignoring (consumer) max without (instance, pod) (inbox_up) == 1)
+            unless max without (instance, pod) (last_over_time(inbox_paused[3m])) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -85,7 +97,10 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxeventsunprocessed
 
       - alert: InboxMessagesUnpublished
-        expr: max without (instance, pod) (inbox_oldest_unpublished_seconds) > 600
+        expr: |
+          max without (instance, pod) (inbox_oldest_unpublished_seconds) > 600
+            or max without (instance, pod) (last_over_time(inbox_oldest_unpublished_seconds[3m])) > 600
+              unless ignoring (consumer) max without (instance, pod) (inbox_up) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -94,7 +109,10 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxmessagesunpublished
 
       - alert: InboxConsumerPaused
-        expr: max without (instance, pod) (inbox_paused) == 1
+        expr: |
+          max without (instance, pod) (inbox_paused) == 1
+            or max without (instance, pod) (last_over_time(inbox_paused[3m])) == 1
+              unless ignoring (consumer) max without (instance, pod) (inbox_up) == 1
         for: 30m
         labels: {severity: info}
         annotations:
@@ -105,12 +123,12 @@ groups:
       # If there are very many dead letters, only some are counted, and how many changes with the number of topics. Then only the counter tells of new ones.
       - alert: InboxDeadLettersGrowing
         expr: |
-          max without (instance, pod, state) (inbox_unfinished_events{state="dead"})
-            > (max without (instance, pod, state) (inbox_unfinished_events{state="dead"} offset 15m)
-              or 0 * max without (instance, pod, state) (inbox_unfinished_events{state="dead"})
-                and ignoring (consumer) max without (instance, pod) (inbox_up offset 15m) == 1)
+          max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m]))
+            > (max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m] offset 15m))
+              or 0 * max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m]))
+                and ignoring (consumer) max without (instance, pod) (max_over_time(inbox_up[3m] offset 15m)) == 1)
               unless max without (instance, pod) (max_over_time(inbox_unfinished_events_at_least[20m])) == 1
-            or max without (instance, pod, state) (inbox_unfinished_events{state="dead"}) > 0
+            or max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m])) > 0
               and sum without (instance, pod) (increase(inbox_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations:
@@ -119,7 +137,10 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdeadlettersgrowing
 
       - alert: InboxKeysBlocked
-        expr: max without (instance, pod) (inbox_blocked_keys) > 0
+        expr: |
+          max without (instance, pod) (inbox_blocked_keys) > 0
+            or max without (instance, pod) (last_over_time(inbox_blocked_keys[3m])) > 0
+              unless ignoring (consumer) max without (instance, pod) (inbox_up) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -131,7 +152,7 @@ groups:
       - alert: InboxEventIDsCollide
         expr: |
           sum without (instance, pod) (increase(inbox_collisions_total[15m]) > 0
-            or inbox_collisions_total > 0 unless last_over_time(inbox_collisions_total[1h] offset 15m))
+            or last_over_time(inbox_collisions_total[3m]) > 0 unless last_over_time(inbox_collisions_total[1h] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.consumer }} skips duplicates whose payload differs from the first delivery."
@@ -152,9 +173,9 @@ groups:
 
       - alert: InboxUpkeepNotRunning
         expr: |
-          time() - max without (instance, pod, duty) (inbox_upkeep_last_success_timestamp_seconds{duty="stale"}) > 900
-            or max without (instance, pod) (inbox_up == 1)
-              unless max without (instance, pod, duty) (inbox_upkeep_last_success_timestamp_seconds{duty="stale"})
+          time() - max without (instance, pod, duty) (last_over_time(inbox_upkeep_last_success_timestamp_seconds{duty="stale"}[3m])) > 900
+            or max without (instance, pod) (max_over_time(inbox_up[3m]) == 1)
+              unless max without (instance, pod, duty) (last_over_time(inbox_upkeep_last_success_timestamp_seconds{duty="stale"}[3m]))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -164,9 +185,9 @@ groups:
 
       - alert: InboxUpkeepFailing
         expr: |
-          max without (instance, pod) (inbox_upkeep_last_failure_timestamp_seconds)
-            > (max without (instance, pod) (inbox_upkeep_last_success_timestamp_seconds)
-              or 0 * max without (instance, pod) (inbox_upkeep_last_failure_timestamp_seconds))
+          max without (instance, pod) (last_over_time(inbox_upkeep_last_failure_timestamp_seconds[3m]))
+            > (max without (instance, pod) (last_over_time(inbox_upkeep_last_success_timestamp_seconds[3m]))
+              or 0 * max without (instance, pod) (last_over_time(inbox_upkeep_last_failure_timestamp_seconds[3m])))
             > time() - 3600
         for: 30m
         labels: {severity: warning}
@@ -177,8 +198,8 @@ groups:
 
       - alert: InboxPurgeNotRunning
         expr: |
-          time() - max without (instance, pod, duty) (inbox_upkeep_last_success_timestamp_seconds{duty="purge"})
-            > 3600 + 0.2 * (max without (instance, pod) (inbox_retention_seconds) > 0)
+          time() - max without (instance, pod, duty) (last_over_time(inbox_upkeep_last_success_timestamp_seconds{duty="purge"}[3m]))
+            > 3600 + 0.2 * (max without (instance, pod) (last_over_time(inbox_retention_seconds[3m])) > 0)
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -188,8 +209,8 @@ groups:
 
       - alert: InboxOldestPartitionNotDropped
         expr: |
-          time() - max without (instance, pod) (inbox_oldest_partition_end_timestamp_seconds)
-            > 86400 + 1.2 * (max without (instance, pod) (inbox_retention_seconds) > 0)
+          time() - max without (instance, pod) (last_over_time(inbox_oldest_partition_end_timestamp_seconds[3m]))
+            > 86400 + 1.2 * (max without (instance, pod) (last_over_time(inbox_retention_seconds[3m])) > 0)
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -201,9 +222,9 @@ groups:
       - alert: InboxRetentionTooShort
         expr: |
           histogram_quantile(0.999, sum without (instance, pod, consumer) (rate(inbox_event_lag_seconds_bucket[1h])))
-              > clamp_max(0.5 * (max without (instance, pod) (inbox_retention_seconds) > 0), 2591000)
+              > clamp_max(0.5 * (max without (instance, pod) (last_over_time(inbox_retention_seconds[3m])) > 0), 2591000)
             or histogram_quantile(0.999, sum without (instance, pod, consumer) (rate(inbox_event_lag_seconds[1h])))
-              > 0.5 * (max without (instance, pod) (inbox_retention_seconds) > 0)
+              > 0.5 * (max without (instance, pod) (last_over_time(inbox_retention_seconds[3m])) > 0)
         for: 15m
         labels: {severity: warning}
         annotations:

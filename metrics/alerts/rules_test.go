@@ -107,6 +107,23 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			inbox_processed_total{inbox="i", consumer="postponed"} 0x40`,
 			[]at{{10, ""}, {12, `{consumer="c", inbox="i"}`}, {26, ""}},
 		},
+		"InboxMostAttemptsFail, not by polling": {
+			`inbox_failures_total{inbox="i", consumer="c"} 0+15x20
+			inbox_postponed_total{inbox="i", consumer="c"} 0+6x20
+			inbox_processed_total{inbox="i", consumer="c"} 0+1x20`,
+			`inbox_failures_total{inbox="i", consumer="c"} 0+6x20
+			inbox_postponed_total{inbox="i", consumer="c"} 0+6x20
+			inbox_processed_total{inbox="i", consumer="c"} 0+1x20`,
+			[]at{{15, `{consumer="c", inbox="i"}`}},
+		},
+		"InboxMostAttemptsFail, if postponed events pile up without a success": {
+			`inbox_postponed_total{inbox="i", consumer="c"} 0+60x40
+			inbox_processed_total{inbox="i", consumer="c"} 0x30 1+1x9
+			inbox_unfinished_events{inbox="i", consumer="c", state="waiting"} 0+100x10 1000x30`,
+			`inbox_postponed_total{inbox="i", consumer="c"} 0+60x40
+			inbox_unfinished_events{inbox="i", consumer="c", state="waiting"} 0 50x40`,
+			[]at{{14, ""}, {15, `{consumer="c", inbox="i"}`}, {30, `{consumer="c", inbox="i"}`}, {32, ""}},
+		},
 		"InboxDatabaseNotReached, unless the last process was marked": {
 			`inbox_up{inbox="i"} 1x10 stale
 			inbox_scales_to_zero{inbox="i", instance="a"} 1 stale
@@ -169,7 +186,8 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			[]at{{20, ""}, {30, ""}, {38, `{consumer="c", inbox="i"}`}},
 		},
 		"InboxMessagesUnpublished": {
-			`inbox_oldest_unpublished_seconds{inbox="i", consumer="c"} 0+60x30 stale`,
+			`inbox_oldest_unpublished_seconds{inbox="i", consumer="c"} 0+60x30 stale
+			inbox_up{inbox="i"} 1x40`,
 			`inbox_oldest_unpublished_seconds{inbox="i", consumer="c"} 0+60x5 0+60x5 stale`,
 			[]at{{10, ""}, {15, ""}, {16, `{consumer="c", inbox="i"}`}, {32, ""}},
 		},
@@ -304,13 +322,7 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			storage := promqltest.LoadedStorage(t, load)
 			query := rules.EngineQueryFunc(promqltest.NewTestEngine(t, false, 0, promqltest.DefaultMaxSamplesPerQuery), storage)
 
-			expr, err := queries.ParseExpr(rule.Expr)
-			if err != nil {
-				t.Fatal(err)
-			}
-
-			alert := rules.NewAlertingRule(rule.Alert, expr, time.Duration(rule.For), 0, labels.FromMap(rule.Labels),
-				labels.FromMap(rule.Annotations), labels.EmptyLabels(), "", true, slog.Default())
+			alert := newAlert(t, rule)
 			pending := int(time.Duration(rule.For).Minutes()) + 1 // for how long at most: what was before makes no difference
 			minute := 0
 
@@ -335,6 +347,16 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			t.Errorf("alert %s has no test", name)
 		}
 	}
+}
+
+func newAlert(t *testing.T, rule rulefmt.Rule) *rules.AlertingRule {
+	t.Helper()
+
+	expr, err := queries.ParseExpr(rule.Expr)
+	requireOK(t, err)
+
+	return rules.NewAlertingRule(rule.Alert, expr, time.Duration(rule.For), 0, labels.FromMap(rule.Labels),
+		labels.FromMap(rule.Annotations), labels.EmptyLabels(), "", true, slog.Default())
 }
 
 // ofService adds labels to series. Those without the label instance are there twice, for two processes.
