@@ -1,6 +1,5 @@
-// Package otelinbox traces events through an inbox with OpenTelemetry, and exports the metrics of package metrics,
-// except inbox_handler_duration_seconds, inbox_subscriber_ready and inbox_scales_to_zero. The gauges need
-// [Telemetry.Watch].
+// Package otelinbox traces events through an inbox with OpenTelemetry, and exports the metrics of package metrics.
+// The gauges need [Telemetry.Watch].
 //
 //	t, err := otelinbox.New()
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(t.Hooks()))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // queryTimeout is how long a collection waits for the database. It is short, and the callback returns no error, because
@@ -28,12 +28,16 @@ type gauges struct {
 	succeeded, failed                                metric.Int64ObservableGauge
 	retention, partitions, partitionEnd, size        metric.Int64ObservableGauge
 	state, unpublished, oldestUnpublished            metric.Int64ObservableGauge
+	ready, scalesToZero                              metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
 // [inbox.Inbox.Health], unfinished messages, their age, unpublished messages, pauses, the upkeep and the size of the
 // tables. If the database does not answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to
 // remove them.
+//
+// The gauge inbox.subscriber.ready comes from this process's heartbeat, so it needs [inbox.Inbox.Plugin] or
+// [inbox.Inbox.Run]. [inbox.Inbox.Health] says which subscribers are checked.
 func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	if ib == nil {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
@@ -75,6 +79,10 @@ func newGauges(in *instruments) (g *gauges, all []metric.Observable, err error) 
 		up:          gauge("inbox.up", "1", "Whether the database answered in time."),
 		state: gauge("inbox.consumer.state", "",
 			"1 for the current state of each consumer, across all processes."),
+		ready: gauge("inbox.subscriber.ready", "",
+			"Whether the consumer's subscriber in this process can receive messages from its broker."),
+		scalesToZero: gauge("inbox.scales_to_zero", "",
+			"Whether all consumers of this process are marked as scaling to zero or as retired."),
 		unfinished: gauge("inbox.unfinished", "{event}",
 			"Number of unfinished stored events and dead letters, by state."),
 		atLeast: gauge("inbox.unfinished.at_least", "1",
@@ -120,7 +128,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 		o.ObserveInt64(g.state, 1, g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(c.State))))
 	}
 
-	g.startCounters(ctx, health)
+	g.observeOwnConsumers(ctx, o, health)
 	g.observeBacklog(o, stats)
 	g.observeUpkeep(o, stats)
 }
@@ -179,28 +187,57 @@ func (g *gauges) observeUpkeep(o metric.Observer, stats inbox.Stats) {
 	}
 }
 
-// startCounters adds 0 to the counters of this process's consumers, because a backend sees no increase when a counter
-// first appears as 1. If the process has not reported its consumers, it may run any consumer, so all consumers get a 0.
-func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
-	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
+// observeOwnConsumers reports the readiness and the marks of this process's consumers, and starts their counters.
+func (g *gauges) observeOwnConsumers(ctx context.Context, o metric.Observer, health inbox.Health) {
+	if len(health.Consumers) == 0 {
+		return
+	}
 
-	var own []inbox.ProcessConsumer
+	own := ownReadiness(health)
+	allMarked := true
 
-	for _, p := range health.Processes {
-		if p.Host == host && p.PID == os.Getpid() {
-			own = append(own, p.Consumers...)
+	for _, c := range health.Consumers {
+		isReady, isOwn := own[c.Consumer]
+		if isOwn {
+			// Before a handler's first message, only the state knows of the handler's subscription.
+			o.ObserveInt64(g.ready, oneIf(isReady && c.State != inbox.HealthUnready), g.ofConsumer(c.Consumer))
+		}
+
+		// If the process has not reported its consumers, it may run any consumer.
+		if isOwn || len(own) == 0 {
+			allMarked = allMarked && c.Mark != inbox.MarkNone
+			g.startCounters(ctx, c.Consumer)
 		}
 	}
 
-	counters := []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost}
+	o.ObserveInt64(g.scalesToZero, oneIf(allMarked), metric.WithAttributes(g.name))
+}
 
-	for _, c := range health.Consumers {
-		isOwn := slices.ContainsFunc(own, func(o inbox.ProcessConsumer) bool { return o.Consumer == c.Consumer })
-		if isOwn || len(own) == 0 {
-			for _, counter := range counters {
-				counter.Add(ctx, 0, g.ofConsumer(c.Consumer))
-			}
+// ownReadiness returns the consumers in this process's heartbeats, and whether each can receive messages. A restarted
+// container has the host and the PID of its predecessor, so one ready heartbeat suffices.
+func ownReadiness(health inbox.Health) map[string]bool {
+	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
+	own := make(map[string]bool)
+
+	for _, p := range health.Processes {
+		if p.Host != bridge.Printable(host) || p.PID != os.Getpid() {
+			continue
 		}
+
+		for _, c := range p.Consumers {
+			isReady := p.State == inbox.ProcessAlive && c.Unready == ""
+			own[c.Consumer] = own[c.Consumer] || isReady
+		}
+	}
+
+	return own
+}
+
+// startCounters adds 0 to a consumer's counters, because a backend sees no increase when a counter first appears as 1.
+func (g *gauges) startCounters(ctx context.Context, consumer string) {
+	counters := []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost}
+	for _, counter := range counters {
+		counter.Add(ctx, 0, g.ofConsumer(consumer))
 	}
 }
 

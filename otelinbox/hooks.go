@@ -33,7 +33,13 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 		},
 		Duplicate: count(in.duplicates),
 		Collision: count(in.collisions),
-		Failed:    countErrors(in.failures),
+		Failed: func(ctx context.Context, ev inbox.Event, _ error) {
+			in.failures.Add(ctx, 1, in.ofConsumer(ev.Consumer))
+
+			if bridge.IsPostponed(ctx) {
+				in.postponed.Add(ctx, 1, in.ofConsumer(ev.Consumer))
+			}
+		},
 		Retried:   countErrors(in.retries),
 		Dead:      countErrors(in.dead),
 		LeaseLost: count(in.leasesLost),
@@ -61,7 +67,9 @@ func (in *instruments) recordStep(s inbox.Step) {
 	success := attribute.Bool("inbox.success", s.Err == nil)
 	in.step.Record(ctx, s.Took.Seconds(), metric.WithAttributes(in.name, step, success))
 
-	if s.Name != inbox.StepHandler {
+	if s.Name == inbox.StepHandler {
+		in.handler.Record(ctx, s.Took.Seconds(), in.ofConsumer(s.Events[0].Consumer))
+	} else {
 		in.batch.Record(ctx, int64(len(s.Events)), metric.WithAttributes(in.name, step))
 	}
 }

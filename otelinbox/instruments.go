@@ -12,10 +12,11 @@ type instruments struct {
 	meter metric.Meter
 	name  attribute.KeyValue // the attribute inbox.name, which every measurement has
 
-	processed, duplicates, collisions, failures, retries, dead, leasesLost, purged, archived, passes metric.Int64Counter
+	processed, duplicates, collisions, failures, postponed, retries, dead, leasesLost metric.Int64Counter
+	purged, archived, passes                                                          metric.Int64Counter
 
-	step, lag metric.Float64Histogram
-	batch     metric.Int64Histogram
+	step, lag, handler metric.Float64Histogram
+	batch              metric.Int64Histogram
 }
 
 func newInstruments(c config) (*instruments, error) {
@@ -44,6 +45,8 @@ func newInstruments(c config) (*instruments, error) {
 	in.collisions = counter("inbox.events.collisions", "{event}",
 		"Duplicates whose payload differed from the first delivery.")
 	in.failures = counter("inbox.attempts.failed", "{attempt}", "Failed attempts.")
+	in.postponed = counter("inbox.attempts.postponed", "{attempt}",
+		"Failed attempts whose handler has called RetryAfter.")
 	in.retries = counter("inbox.attempts.retried", "{attempt}",
 		"Transactions retried after a serialization failure, a deadlock or a busy database.")
 	in.dead = counter("inbox.dead_letters", "{message}", "Messages that became dead letters.")
@@ -53,6 +56,12 @@ func newInstruments(c config) (*instruments, error) {
 	in.passes = counter("inbox.upkeep.passes", "{pass}", "Runs of each upkeep task in this process.")
 	in.step = seconds("inbox.step.duration", "Duration of a processing step, across all consumers.")
 	in.lag = seconds("inbox.event.lag", "Time from an event's creation to its commit, for events that have a time.")
+
+	// Each bucket costs a series for each consumer, and an empty list would select the SDK's default buckets.
+	handler, err := in.meter.Float64Histogram("inbox.handler.duration", metric.WithUnit("s"),
+		metric.WithDescription("Duration of handler calls."), metric.WithExplicitBucketBoundaries(1))
+	in.handler = handler
+	errs = append(errs, err)
 
 	batch, err := in.meter.Int64Histogram("inbox.batch.size", metric.WithUnit("{event}"),
 		metric.WithDescription("Number of events that shared a step."),

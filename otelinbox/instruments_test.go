@@ -58,7 +58,7 @@ func TestNumbers(t *testing.T) {
 	for _, want := range []string{
 		"inbox.events.processed 1", "inbox.events.duplicates", "inbox.attempts.failed 1", "inbox.dead_letters 1", "inbox.step.duration", "inbox.event.lag 1",
 		"inbox.batch.size", "inbox.unfinished 1", "inbox.size", "inbox.partitions 0", "inbox.up 1", "inbox.retention 0", "inbox.unprocessed.oldest", "inbox.paused 1",
-		"inbox.blocked_keys 0", "inbox.consumer.state 1", "inbox.leases.lost 0",
+		"inbox.blocked_keys 0", "inbox.consumer.state 1", "inbox.leases.lost 0", "inbox.handler.duration 2", "inbox.scales_to_zero 0",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
@@ -70,6 +70,62 @@ func TestNumbers(t *testing.T) {
 
 	if got := s.collect(t); strings.Contains(got, "inbox.size") {
 		t.Errorf("the database is asked after the end:\n%s", got)
+	}
+}
+
+// checkedBroker is a subscriber that reports its readiness.
+type checkedBroker struct {
+	*gochannel.GoChannel
+	err error
+}
+
+func (b checkedBroker) Ready(context.Context) error { return b.err }
+
+func TestNumbersOfARunningConsumer(t *testing.T) {
+	t.Parallel()
+
+	for readiness, cause := range map[string]error{"inbox.subscriber.ready 1": nil, "inbox.subscriber.ready 0": errors.New("no broker")} {
+		t.Run(readiness, func(t *testing.T) {
+			t.Parallel()
+
+			s := newService(t)
+			_, err := s.Watch(s.ib)
+			requireOK(t, err)
+
+			broker := checkedBroker{gochannel.NewGoChannel(gochannel.Config{}, nil), cause}
+			sub, err := s.ib.Subscriber("billing", broker)
+			requireOK(t, err)
+
+			defer sub.Close()
+
+			delivered, err := sub.Subscribe(t.Context(), "orders")
+			requireOK(t, err)
+			requireOK(t, broker.Publish("orders", newMessage("e1")))
+
+			msg := <-delivered
+			_ = inbox.RetryAfter(msg.Context(), time.Hour, nil)
+			msg.Nack()
+			s.awaitNumber(t, "inbox.attempts.postponed 1")
+
+			ended := make(chan error, 1)
+			go func() { ended <- s.ib.Run(t.Context()) }()
+
+			t.Cleanup(func() { <-ended })
+
+			s.awaitNumber(t, readiness)
+			requireOK(t, s.ib.MarkConsumer(t.Context(), "billing", inbox.MarkScalesToZero, inbox.Attribution{}))
+			s.awaitNumber(t, "inbox.scales_to_zero 1")
+		})
+	}
+}
+
+func (s *service) awaitNumber(t *testing.T, want string) {
+	t.Helper()
+
+	for deadline := time.Now().Add(time.Minute); !strings.Contains(s.collect(t), want); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("no %q in\n%s", want, s.collect(t))
+		}
 	}
 }
 
