@@ -19,7 +19,8 @@ import (
 type Availability struct {
 	Ready, Unready, Ended                   []Run      // the consumer's processes; Ended has the latest end first
 	LastSuccess, LastFailure, LastPostponed store.Time // the latest times across these processes
-	Mark                                    Mark       // an operator's statement that the consumer may be without a process
+
+	Mark Mark // an operator's statement that the consumer may be without a process
 	// Unnamed reports that the consumer is only a placeholder for a program's handlers under the middleware, none of
 	// which has reported a message yet.
 	Unnamed bool
