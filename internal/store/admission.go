@@ -20,12 +20,12 @@ import (
 // After a transaction has timed out, the server may have stopped answering. Admit then probes the database before it
 // starts another timeout. If the probe fails, Admit returns an error, which makes [Outages.Hold] wait for the database.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
-	counted, err := db.gate.enter(ctx, db.Pool.DB, db.termsFor(a), isNested)
+	place, err := db.gate.enter(ctx, db.Pool.DB, db.termsFor(a), isNested)
 	if err != nil {
 		return Admission{}, err
 	}
 
-	admission := Admission{db: db, line: a.Line, counted: counted}
+	admission := Admission{db: db, place: place}
 	if a.Timeout == 0 {
 		return admission, nil
 	}
@@ -79,8 +79,7 @@ func (db *DB) ExpectHandler() (noteArrival func(context.Context)) {
 // Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
-	line     LineName
-	counted  bool        // the gate counts this handler, and must be told when it leaves
+	place    *place      // nil if the gate does not count this handler
 	deadline time.Time   // when the applicant's timeout expires, or zero
 	expiry   *time.Timer // ends the admission at the deadline, or nil
 }
@@ -167,7 +166,7 @@ func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 }
 
 func (a Admission) connected() {
-	if a.counted {
+	if a.place != nil {
 		a.db.gate.connected(a.db.Pool.DB)
 	}
 }
@@ -195,11 +194,11 @@ func (a Admission) leave() {
 	}
 
 	switch {
-	case !a.counted: // the handler has no place at the gate to give up
+	case a.place == nil: // the handler has no place at the gate to give up
 	case timedOut:
-		a.db.gate.expel(a.db.Pool.DB, a.line)
+		a.db.gate.expel(a.db.Pool.DB, a.place)
 	default:
-		a.db.gate.leave(a.db.Pool.DB, a.line)
+		a.db.gate.leave(a.db.Pool.DB, a.place)
 	}
 }
 

@@ -20,8 +20,8 @@ func fullGate(t *testing.T) (*gate, *sql.DB) {
 	t.Cleanup(func() { _ = pool.Close() })
 
 	for range 2 {
-		if admitted, err := gateOf(pool).enter(t.Context(), pool, terms{}, notNested); !admitted || err != nil {
-			t.Fatalf("enter = %t, %v", admitted, err)
+		if admitted, err := gateOf(pool).enter(t.Context(), pool, terms{}, notNested); admitted == nil || err != nil {
+			t.Fatalf("enter = %v, %v", admitted, err)
 		}
 
 		gateOf(pool).connected(pool)
@@ -54,7 +54,7 @@ func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 				t.Fatal("a handler has taken the last connection")
 			}
 
-			if g.leave(pool, LineName{}); <-entered != want {
+			if g.leave(pool, g.newestPlace("")); <-entered != want {
 				t.Fatalf("handler %d was overtaken", want)
 			}
 		}
@@ -66,21 +66,21 @@ func TestGateKeepsNoPlaceForANestedOrCancelledHandler(t *testing.T) {
 
 	g, pool := fullGate(t)
 
-	if admitted, err := g.enter(t.Context(), pool, terms{}, func() bool { return true }); admitted || err != nil {
-		t.Errorf("nested: enter = %t, %v", admitted, err)
+	if admitted, err := g.enter(t.Context(), pool, terms{}, func() bool { return true }); admitted != nil || err != nil {
+		t.Errorf("nested: enter = %v, %v", admitted, err)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted || !errors.Is(err, ErrPoolInUse) {
-		t.Errorf("cancelled: enter = %t, %v", admitted, err)
+	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted != nil || !errors.Is(err, ErrPoolInUse) {
+		t.Errorf("cancelled: enter = %v, %v", admitted, err)
 	}
 
-	g.leave(pool, LineName{})
+	g.leave(pool, g.newestPlace(""))
 
-	if admitted, err := g.enter(ctx, pool, terms{}, notNested); !admitted || err != nil {
-		t.Errorf("after a handler has left: enter = %t, %v", admitted, err)
+	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted == nil || err != nil {
+		t.Errorf("after a handler has left: enter = %v, %v", admitted, err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 	const timeout, patience = 10 * time.Second, time.Minute
 
 	for name, c := range map[string]struct {
-		leave     func(*gate, *sql.DB, LineName) // after a second
+		leave     func(*gate, *sql.DB, *place) // after a second
 		cancelled bool
 		want      time.Duration
 	}{
@@ -105,7 +105,7 @@ func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 			go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
 
 			synctest.Wait()
-			time.AfterFunc(time.Second, func() { c.leave(g, pool, LineName{}) })
+			time.AfterFunc(time.Second, func() { c.leave(g, pool, g.newestPlace("")) })
 
 			cancelled := make(chan struct{})
 			if c.cancelled {
@@ -168,4 +168,13 @@ func TestGateIsForgottenWithItsPool(t *testing.T) {
 	}
 
 	t.Error("the gate of a closed pool is still registered")
+}
+
+func (g *gate) newestPlace(handler string) *place {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	places := g.queue.lines[LineName{Handler: handler}].places
+
+	return places[len(places)-1]
 }

@@ -14,7 +14,7 @@ import (
 // turns is a gate's queue, with a line for each of the service's handlers. gate.mu guards it. Two rules keep one
 // handler's backlog from delaying the other handlers:
 //
-//   - The lines take turns. Preferring the line with the fewest places would starve a line with a hung transaction.
+//   - The line with the fewest places goes next. Old places do not count, or a hung transaction would starve its line.
 //   - The last place is kept for a line that has none, see mustLeavePlace.
 type turns struct {
 	lines   map[LineName]*line
@@ -43,14 +43,27 @@ func LineOf(ctx context.Context, consumer string) LineName {
 
 // line has the transactions of one handler.
 type line struct {
-	name     LineName
-	admitted int
-	waiters  []waiter // in order of arrival
+	name    LineName
+	places  []*place // in order of admission
+	waiters []waiter // in order of arrival
 
 	position  *list.Element // in turns.waiting; nil without waiters
 	heldSince time.Time     // since when the pool's other users have kept its first waiter out, or zero
 
 	queueing queueing
+}
+
+// place is a transaction's admission. Its line is set when the transaction begins to wait.
+type place struct {
+	line  *line
+	since time.Time
+}
+
+// placesSince counts the places that the line has got after a time.
+func (l *line) placesSince(t time.Time) int {
+	older, _ := slices.BinarySearchFunc(l.places, t, func(p *place, t time.Time) int { return p.since.Compare(t) })
+
+	return len(l.places) - older
 }
 
 // lineOf returns a handler's line, which is new if the handler is unknown.
@@ -69,6 +82,7 @@ func (q *turns) lineOf(name LineName) *line {
 // add puts a waiter at the end of its line, and returns the line.
 func (q *turns) add(w waiter) *line {
 	l := q.lineOf(w.line)
+	w.place.line = l
 	l.waiters = append(l.waiters, w)
 
 	if l.position == nil {
@@ -83,10 +97,31 @@ func (q *turns) isEmpty() bool { return q.waiting.Len() == 0 }
 // oldest returns the line that has waited longest for its turn. The queue must not be empty.
 func (q *turns) oldest() *line { return q.waiting.Front().Value.(*line) }
 
+// maxCountedAge is how long a place counts against its line.
+const maxCountedAge = 3 * time.Second
+
+// lightest returns the waiting line with the fewest recent places. It stops at the first line without any, so the
+// pool's size bounds its work. The queue must not be empty.
+func (q *turns) lightest() *line {
+	recently := time.Now().Add(-maxCountedAge)
+	best := q.oldest()
+	fewest := best.placesSince(recently)
+
+	for e := q.waiting.Front().Next(); e != nil && fewest > 0; e = e.Next() {
+		l := e.Value.(*line)
+		if places := l.placesSince(recently); places < fewest {
+			best = l
+			fewest = places
+		}
+	}
+
+	return best
+}
+
 // firstWithoutPlace returns the oldest waiting line that has no place, or nil. The pool's size bounds its work.
 func (q *turns) firstWithoutPlace() *line {
 	for e := q.waiting.Front(); e != nil; e = e.Next() {
-		if l := e.Value.(*line); l.admitted == 0 {
+		if l := e.Value.(*line); len(l.places) == 0 {
 			return l
 		}
 	}
@@ -99,17 +134,18 @@ func (q *turns) admit(l *line) {
 	close(l.waiters[0].turn)
 
 	switch {
-	case l.admitted > 0:
+	case len(l.places) > 0:
 		q.borrower = nil
 	case l != q.oldest():
 		q.borrower = l
 	}
 
-	if l.admitted == 0 {
+	if len(l.places) == 0 {
 		q.active++
 	}
 
-	l.admitted++
+	l.waiters[0].place.since = time.Now()
+	l.places = append(l.places, l.waiters[0].place)
 	l.waiters = l.waiters[1:]
 	l.heldSince = time.Time{}
 
@@ -118,19 +154,19 @@ func (q *turns) admit(l *line) {
 }
 
 // release takes a place from a line.
-func (q *turns) release(name LineName) {
-	l := q.lines[name]
-	l.admitted--
+func (q *turns) release(p *place) {
+	l := p.line
+	l.places = slices.DeleteFunc(l.places, func(other *place) bool { return other == p })
 
 	if l == q.borrower {
 		q.borrower = nil
 	}
 
-	if l.admitted == 0 {
+	if len(l.places) == 0 {
 		q.active--
 	}
 
-	if l.admitted == 0 && len(l.waiters) == 0 {
+	if len(l.places) == 0 && len(l.waiters) == 0 {
 		q.lastIdle = l
 		q.idleAt = time.Now()
 	}
@@ -170,7 +206,7 @@ func (q *turns) tidy(l *line) {
 		l.queueing.end()
 	}
 
-	if l.admitted == 0 && len(q.lines)-q.active > maxIdleLines {
+	if len(l.places) == 0 && len(q.lines)-q.active > maxIdleLines {
 		delete(q.lines, l.name)
 	}
 }
@@ -195,11 +231,11 @@ func (q *turns) spare(l *line, poolSize int) int {
 // message of a quick handler would wait for the end of a slow transaction, or for ever beside a hung handler.
 func (q *turns) mustLeavePlace(l *line, poolSize int) bool {
 	switch {
-	case l.admitted == 0, q.borrower != nil && q.borrower != l:
+	case len(l.places) == 0, q.borrower != nil && q.borrower != l:
 		return false
 	case poolSize >= smallestRoomyPool:
 		return len(q.lines) > q.active || q.expected.Load() > 0
 	default:
-		return time.Since(q.idleAt) < linger && q.lastIdle.admitted == 0
+		return time.Since(q.idleAt) < linger && len(q.lastIdle.places) == 0
 	}
 }

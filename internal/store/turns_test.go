@@ -30,7 +30,7 @@ func inCrowd(t *testing.T, poolSize int, test func(c *crowd)) {
 func (c *crowd) arrive(handler string, messages int) {
 	for range messages {
 		go func() {
-			if counted, _ := c.gate.enter(c.t.Context(), c.pool, terms{line: LineName{Handler: handler}}, notNested); counted {
+			if p, _ := c.gate.enter(c.t.Context(), c.pool, terms{line: LineName{Handler: handler}}, notNested); p != nil {
 				c.gate.connected(c.pool)
 			}
 		}()
@@ -40,7 +40,7 @@ func (c *crowd) arrive(handler string, messages int) {
 }
 
 func (c *crowd) leave(handler string) {
-	c.gate.leave(c.pool, LineName{Handler: handler})
+	c.gate.leave(c.pool, c.gate.newestPlace(handler))
 	synctest.Wait()
 }
 
@@ -50,7 +50,7 @@ func (c *crowd) expect(handler string, places int) {
 	c.gate.mu.Lock()
 	defer c.gate.mu.Unlock()
 
-	if got := c.gate.queue.lineOf(LineName{Handler: handler}).admitted; got != places {
+	if got := len(c.gate.queue.lineOf(LineName{Handler: handler}).places); got != places {
 		c.t.Errorf("%s has %d places, want %d", handler, got, places)
 	}
 }
@@ -65,6 +65,10 @@ func TestALoneHandlerGetsAllPlacesAndThenSharesThem(t *testing.T) {
 
 		for range 8 {
 			c.leave("first")
+		}
+
+		for range 8 { // a faster handler keeps its share
+			c.leave("second")
 		}
 
 		c.expect("first", 4)
@@ -98,6 +102,7 @@ func TestHungTransactionsDoNotStopTheirHandler(t *testing.T) {
 			t.Parallel()
 			inCrowd(t, 10, func(c *crowd) {
 				c.arrive("hung", 5)
+				time.Sleep(maxCountedAge + 1)
 
 				for _, other := range others {
 					c.arrive(other, 1)
@@ -123,17 +128,17 @@ func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
 	var q turns
 
 	for i := range 10_000 {
-		q.add(waiter{terms: terms{line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{})})
+		q.add(waiter{terms: terms{line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{}), place: new(place)})
 	}
 
 	for i := 0; !q.isEmpty(); i++ {
-		l := q.oldest()
+		l := q.lightest()
 		if l.name.Handler != strconv.Itoa(i) {
 			t.Fatalf("handler %s has turn %d", l.name.Handler, i)
 		}
 
 		q.admit(l)
-		q.release(l.name)
+		q.release(l.places[0])
 	}
 
 	if len(q.lines) > maxIdleLines {
