@@ -77,7 +77,7 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	case verdict.Postpone:
 		c.Outcome = queue.Postponed
 		c.Delay = verdict.Delay
-		c.Planned = true
+		c.Planned = verdict.IsPlanned()
 	case a.Interrupted, s.Stage == attempt.Lost: // not the message's fault
 		c.Outcome = queue.Returned
 	case a.Excused:

@@ -172,7 +172,7 @@ func (p *Position) Dispatched() (*Attempt, bool) {
 func (p *Position) IsPostponed() bool {
 	a, ok := p.Dispatched()
 
-	return ok && a.State().Call.Verdict.Postpone
+	return ok && a.State().Call.Verdict.IsPlanned()
 }
 
 // Enclosing returns the innermost position that matches, or nil. It tests p and the positions around p: the front of

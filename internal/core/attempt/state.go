@@ -43,6 +43,9 @@ type Verdict struct {
 	Delay    time.Duration // applies only with Postpone; 0 means the usual backoff
 }
 
+// IsPlanned reports whether the handler has chosen the time of the next attempt. The usual backoff follows a failure.
+func (v Verdict) IsPlanned() bool { return v.Postpone && v.Delay > 0 }
+
 // Stage is the progress of an attempt:
 //
 //	from                   by                                                to
