@@ -17,6 +17,7 @@ type pattern struct {
 	text      []byte
 	fragments [][]byte       // occur in every spelling of the text; nil if the text is empty
 	escaped   *regexp.Regexp // matches all spellings; nil if only the exact text counts
+	signs     []string       // each escaped spelling contains at least one of them
 }
 
 // maxFragments limits how often the database reads through a row.
@@ -54,7 +55,12 @@ func escapedPattern(text []byte) pattern {
 
 	slices.SortStableFunc(fragments, func(a, b []byte) int { return cmp.Compare(len(b), len(a)) })
 
-	return pattern{text: text, fragments: fragments[:min(len(fragments), maxFragments)], escaped: escaped}
+	return pattern{
+		text:      text,
+		fragments: fragments[:min(len(fragments), maxFragments)],
+		escaped:   escaped,
+		signs:     signsOf(string(text)),
+	}
 }
 
 func (p pattern) isIn(data []byte) bool {
@@ -62,9 +68,35 @@ func (p pattern) isIn(data []byte) bool {
 		return true
 	}
 
-	const escapeStarts = `\&%+`
+	// The expression is far slower than these searches.
+	hasSign := slices.ContainsFunc(p.signs, func(sign string) bool { return bytes.Contains(data, []byte(sign)) })
 
-	return p.escaped != nil && bytes.ContainsAny(data, escapeStarts) && p.escaped.Match(data)
+	return hasSign && p.escaped.Match(data)
+}
+
+// signsOf returns a part of each escape that [spellingsOf] allows for a text.
+func signsOf(text string) []string {
+	signs := []string{"&#", "u0026#"}
+
+	for i, r := range text {
+		switch {
+		case r > unicode.MaxASCII:
+			unit := utf16.AppendRune(nil, r)[0]
+			signs = append(signs, fmt.Sprintf(`\u%02x`, unit>>8), fmt.Sprintf(`\u%02X`, unit>>8), `\x`)
+
+			lead := utf8.AppendRune(nil, r)[0]
+			signs = append(signs, fmt.Sprintf("%%%02x", lead), fmt.Sprintf("%%%02X", lead))
+		case r == ' ':
+			// Many payloads have a plus sign. If the character before the space is escaped, its own sign applies.
+			signs = append(signs, text[max(0, i-1):i]+"+", "%20", `\u0020`, `\x`)
+		case mayBeEscaped(r):
+			signs = append(signs, `\`, "&", "%")
+		}
+	}
+
+	slices.Sort(signs)
+
+	return slices.Compact(signs)
 }
 
 func (p pattern) isInText(text string) bool { return p.isIn([]byte(text)) }
