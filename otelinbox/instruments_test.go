@@ -96,7 +96,7 @@ func TestNumbersOfARunningConsumer(t *testing.T) {
 			sub, err := s.ib.Subscriber("billing", broker)
 			requireOK(t, err)
 
-			defer sub.Close()
+			defer func() { _ = sub.Close() }()
 
 			delivered, err := sub.Subscribe(t.Context(), "orders")
 			requireOK(t, err)
@@ -110,7 +110,11 @@ func TestNumbersOfARunningConsumer(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- s.ib.Run(t.Context()) }()
 
-			t.Cleanup(func() { <-ended })
+			t.Cleanup(func() {
+				if err := <-ended; err != nil {
+					t.Error(err)
+				}
+			})
 
 			s.awaitNumber(t, readiness)
 			requireOK(t, s.ib.MarkConsumer(t.Context(), "billing", inbox.MarkScalesToZero, inbox.Attribution{}))

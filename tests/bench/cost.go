@@ -7,9 +7,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
 	"gorm.io/gorm"
 )
 

@@ -6,12 +6,11 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/lib/pq"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"

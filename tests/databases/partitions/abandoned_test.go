@@ -55,7 +55,7 @@ func TestACrashWhilePartitionsAreMade(t *testing.T) {
 		sub, err := db.NewUnmigrated(t).Subscriber("billing", broker)
 		require.OK(t, err)
 
-		defer sub.Close()
+		defer func() { _ = sub.Close() }()
 
 		stored, err := sub.Subscribe(t.Context(), "orders")
 		require.OK(t, err)

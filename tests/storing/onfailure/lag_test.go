@@ -102,7 +102,7 @@ func TestPostponedEvents(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- s.inbox.Run(t.Context()) }()
 
-			t.Cleanup(func() { <-ended })
+			t.Cleanup(func() { require.OK(t, <-ended) })
 
 			var health inbox.Health
 

@@ -70,7 +70,7 @@ func TestLargeDeadLetters(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- ib.Run(t.Context()) }()
 
-		t.Cleanup(func() { <-ended })
+		t.Cleanup(func() { require.OK(t, <-ended) })
 
 		require.Equal(t, "the first batch", require.Await(t, "a batch", batches), 1)
 		require.Equal(t, "the second batch", require.Await(t, "a batch", batches), 2)
