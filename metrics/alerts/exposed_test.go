@@ -145,7 +145,7 @@ func TestQueriesAskForMetricsThatAreThere(t *testing.T) {
 
 		parser.Inspect(expr, func(node parser.Node, path []parser.Node) error {
 			s, ok := node.(*parser.VectorSelector)
-			if !ok {
+			if !ok || s.Name == "up" { // Prometheus itself records "up" for each target
 				return nil
 			}
 

@@ -47,6 +47,9 @@ var incidents = map[string]string{
 // ordinaryDay has old dead letters and collisions, and problems that end before they deserve an alert.
 const ordinaryDay = `inbox_consumer_state{consumer="c", state="healthy"} 1x45
 	inbox_subscriber_ready{consumer="c"} 1x37 0x1 1x5
+	inbox_subscriber_ready{consumer="replaced", instance="steady"} _x35 0x3 stale
+	inbox_up{instance="steady"} _x35 0x3 stale
+	up{instance="steady"} _x35 1x3 stale
 	inbox_oldest_unprocessed_seconds{consumer="c"} _x37 700x2 stale
 	inbox_oldest_unpublished_seconds{consumer="c"} _x37 700x2 stale
 	inbox_blocked_keys{consumer="c"} _x37 1x2 stale

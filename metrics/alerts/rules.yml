@@ -6,7 +6,7 @@
 #
 # A failed scrape has no series, and a scrape with a slow query lacks the gauges from the database. Such a gap would restart an
 # alert's wait, so last_over_time bridges up to three minutes. For a series that disappears with its problem, the last value counts
-# only while inbox_up is 1 in no process.
+# only while inbox_up is 1 in no process. A process whose series "up" has ended is gone, and has no gap.
 groups:
   - name: inbox
     rules:
@@ -65,7 +65,8 @@ groups:
 
       - alert: InboxDatabaseNotReachedBySome
         expr: |
-          count without (instance, pod) (last_over_time(inbox_up[3m]) == 0)
+          count without (instance, pod) (last_over_time(inbox_up[3m]) == 0
+              unless on (job, instance) (last_over_time(up[3m]) unless up))
             unless max without (instance, pod) (last_over_time(inbox_up[3m])) == 0
         for: 5m
         labels: {severity: warning}
@@ -75,7 +76,9 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdatabasenotreachedbysome
 
       - alert: InboxSubscriberNotReady
-        expr: count without (instance, pod) (last_over_time(inbox_subscriber_ready[3m]) == 0)
+        expr: |
+          count without (instance, pod) (last_over_time(inbox_subscriber_ready[3m]) == 0
+            unless on (job, instance) (last_over_time(up[3m]) unless up))
         for: 5m
         labels: {severity: critical}
         annotations:
