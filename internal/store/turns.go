@@ -38,7 +38,9 @@ type LineName struct{ Handler, Topic string }
 // LineOf returns the line for a message's context. The consumer's name serves only outside a router, because
 // inbox.WithConsumer can give one handler many names, or many handlers one name.
 func LineOf(ctx context.Context, consumer string) LineName {
-	return LineName{Handler: cmp.Or(message.HandlerNameFromCtx(ctx), consumer), Topic: message.SubscribeTopicFromCtx(ctx)}
+	handler := cmp.Or(message.HandlerNameFromCtx(ctx), consumer)
+
+	return LineName{Handler: handler, Topic: message.SubscribeTopicFromCtx(ctx)}
 }
 
 // line has the transactions of one handler.
