@@ -34,8 +34,8 @@ func connectKeyed(t *testing.T, server, topic string) (sub message.Subscriber, p
 		sub, subErr = kafka.NewDurableSubscriber(addr, topic)
 		pub, pubErr = kafka.NewDurablePublisher(addr)
 	} else {
-		sub, subErr = nats.NewDurableSubscriber(addr, topic, nats.WithOrderingKey(customerOf))
-		pub, pubErr = nats.NewDurablePublisher(addr)
+		sub, subErr = nats.NewDurableSubscriber(addr, topic, nats.WithOrderingKey(customerOf), patientNATS)
+		pub, pubErr = nats.NewDurablePublisher(addr, patientNATS)
 	}
 
 	require.OK(t, errors.Join(subErr, pubErr))

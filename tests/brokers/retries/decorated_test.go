@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
@@ -18,6 +19,9 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
+
+// patientNATS lets a preset connect on a busy machine, where the client's 2 s can pass before the process runs again.
+var patientNATS = nats.WithClientConfig(func(o *natsgo.Options) { o.Timeout = require.Patience })
 
 // storeDecorated runs a handler behind a Subscriber, with a decorator around the preset.
 func storeDecorated(t *testing.T, s *fixture.Service, preset message.Subscriber, topic string, opts ...inbox.SubscriberOption) {
@@ -43,7 +47,7 @@ func TestHealthSeesAPresetBehindADecorator(t *testing.T) {
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, line.Close()) })
 
-	preset, err := nats.NewDurableSubscriber("nats://"+line.Addr(), "billing", nats.WithLogger(watermill.NopLogger{}))
+	preset, err := nats.NewDurableSubscriber("nats://"+line.Addr(), "billing", patientNATS, nats.WithLogger(watermill.NopLogger{}))
 	require.OK(t, err)
 
 	db := testdb.OpenWithEffects(t, testdb.Default())

@@ -28,6 +28,9 @@ type client struct {
 	IsPreset    bool // otherwise it is Watermill's own client
 }
 
+// patientNATS lets a preset connect on a busy machine, where the client's 2 s can pass before the process runs again.
+var patientNATS = nats.WithClientConfig(func(o *natsgo.Options) { o.Timeout = require.Patience })
+
 // ackWait is the ack deadline of Watermill's NATS subscriber. The long outages outlast it.
 const ackWait = 10 * time.Second
 
@@ -45,7 +48,7 @@ func (c client) newPublisher() (message.Publisher, error) {
 
 		return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{c.URL}, OverwriteSaramaConfig: config}, nil)
 	case c.IsPreset:
-		return nats.NewDurablePublisher(c.URL)
+		return nats.NewDurablePublisher(c.URL, patientNATS)
 	default:
 		return wmnats.NewPublisher(wmnats.PublisherConfig{URL: c.URL, NatsOptions: watermillnats.Patiently}, nil)
 	}
@@ -68,7 +71,7 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 			Brokers: []string{c.URL}, ConsumerGroup: topic, OverwriteSaramaConfig: config,
 		}, nil)
 	case c.IsPreset:
-		return nats.NewDurableSubscriber(c.URL, topic)
+		return nats.NewDurableSubscriber(c.URL, topic, patientNATS)
 	default:
 		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
 			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: ackWait,
