@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -98,7 +99,14 @@ func serve(spec instanceSpec) error {
 		}
 	}()
 
-	return router.Run(ctx)
+	err := router.Run(ctx)
+
+	// Watermill's RabbitMQ client has a data race when it reconnects, for which os.Exit would change the exit code.
+	if err == nil && spec.Client.Broker == "rabbitmq" && !spec.Client.IsPreset {
+		syscall.Exit(0)
+	}
+
+	return err
 }
 
 const (

@@ -183,7 +183,7 @@ func TestPagesSayWhatTheyOmit(t *testing.T) {
 		"blocked?consumer=billing":                        "inbox dead --blocking",
 		"search?consumer=billing":                         "No match so far",
 		link("search?consumer=billing", "search?cursor="): "event-2100",
-		"search?payload=A%26B":                            "JSON",
+		"search?state=dead&payload=A%26B":                 "escaped text",
 	} {
 		if !strings.Contains(get(handler, path), want) {
 			t.Errorf("no %q in /%s", want, path)
