@@ -1,4 +1,4 @@
-package poison_test
+package poisonqueue_test
 
 import (
 	"context"

@@ -1,6 +1,6 @@
-// Package poison_test moves one handler of the README's router to the inbox's retries, and compares what
+// Package poisonqueue_test moves one handler of the README's router to the inbox's retries, and compares what
 // WithPoisonQueue publishes with what Watermill's PoisonQueue publishes.
-package poison_test
+package poisonqueue_test
 
 import (
 	"errors"
@@ -32,7 +32,7 @@ func decline(msg *message.Message) error {
 
 func newOrder(uuid string) *message.Message {
 	msg := message.NewMessage(uuid, []byte(`{"Number":7}`))
-	msg.Metadata.Set("name", "poison_test.order")
+	msg.Metadata.Set("name", "poisonqueue_test.order")
 
 	return msg
 }
