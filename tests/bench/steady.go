@@ -25,8 +25,8 @@ const (
 	checkpointsPerPhase = 2
 
 	steadyHeader = `
-| Database | Ids | Inbox | Events/s | Ratio | p99, ms | Log per event, kB | Reads per event | Reads per purged record | Bytes per record |
-|---|---|---|---|---|---|---|---|---|---|
+| Database | Ids | Inbox | Events/s | Ratio | p99, ms | Log per event, kB | Reads per event | Reads per purged record | Time per purged record, µs | Bytes per record |
+|---|---|---|---|---|---|---|---|---|---|---|
 `
 )
 
@@ -112,7 +112,7 @@ type steadyVariant struct {
 }
 
 // steadyTurn is the result of a variant in one round.
-type steadyTurn struct{ rate, p99, log, reads, purgeReads float64 }
+type steadyTurn struct{ rate, p99, log, reads, purgeReads, purgeMicros float64 }
 
 func steadyVariants(engine steadyEngine, rows int) (tables []*fullTable, variants []*steadyVariant) {
 	for _, ids := range []string{orderedIDs, randomIDs} {
@@ -174,6 +174,13 @@ func (v *steadyVariant) takeTurn(ctx context.Context) error {
 		events        = perCheckpoint * checkpointsPerPhase
 	)
 
+	// Otherwise each purge would read the index entries of all earlier turns.
+	if v.engine.vacuum != "" {
+		if err := execAll(ctx, v.db, v.named(v.engine.vacuum)); err != nil {
+			return err
+		}
+	}
+
 	for range checkpointsPerPhase {
 		used, err := v.engine.count(ctx, v.db, func() error {
 			_, err := v.deliver(perCheckpoint)
@@ -190,7 +197,13 @@ func (v *steadyVariant) takeTurn(ctx context.Context) error {
 
 	purge := func() error { return v.purgeOldest(ctx, events) }
 
-	used, err := v.engine.count(ctx, v.db, purge)
+	used, err := v.engine.count(ctx, v.db, func() error {
+		start := time.Now()
+		err := purge()
+		turn.purgeMicros = float64(time.Since(start).Microseconds()) / float64(events)
+
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -260,12 +273,13 @@ func (v *steadyVariant) markdown() string {
 		ratio = median(func(r int) float64 { return v.turns[r].rate / v.baseline.turns[r].rate })
 	}
 
-	return fmt.Sprintf("| %s | %s | %s | %.0f | %.2f | %.1f | %.2f | %.2f | %.2f | %d |\n", v.engine.name, v.ids, v.name,
+	return fmt.Sprintf("| %s | %s | %s | %.0f | %.2f | %.1f | %.2f | %.2f | %.2f | %.0f | %d |\n", v.engine.name, v.ids, v.name,
 		median(func(r int) float64 { return v.turns[r].rate }),
 		ratio,
 		median(func(r int) float64 { return v.turns[r].p99 }),
 		median(func(r int) float64 { return v.turns[r].log / 1000 }),
 		median(func(r int) float64 { return v.turns[r].reads }),
 		median(func(r int) float64 { return v.turns[r].purgeReads }),
+		median(func(r int) float64 { return v.turns[r].purgeMicros }),
 		v.bytes/v.rows)
 }

@@ -23,6 +23,7 @@ type steadyEngine struct {
 	analyze, size string
 
 	setUp    []string
+	vacuum   string // removes the entries of deleted records, unless the server does so by itself
 	settle   string // finishes the background work that earlier statements have caused
 	counters string // bytes of log, and pages read into the buffer pool
 
@@ -45,6 +46,7 @@ var steadyPostgres = steadyEngine{
 	size:    `SELECT pg_total_relation_size('{table}')`,
 
 	setUp:    []string{`CREATE EXTENSION IF NOT EXISTS pg_stat_statements`}, // other statistics lag by seconds
+	vacuum:   `VACUUM (INDEX_CLEANUP ON) {table}`,
 	settle:   `CHECKPOINT`,
 	counters: `SELECT pg_current_wal_insert_lsn() - '0/0', sum(shared_blks_read) FROM pg_stat_statements`,
 
