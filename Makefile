@@ -1,4 +1,4 @@
-# The everyday targets; .ci/occasional.mk has the others, and `make help` lists both.
+# The everyday targets; .ci/occasional.mk has the others, and `make help` lists both. .ci/stages has the special suites.
 #
 # `make test` needs only Go. `test_full`, `bench` and `up` also need a JDK 17 and Maven (for Apache
 # Kafka), and install PostgreSQL, MariaDB, RabbitMQ, NATS and Redis from Debian's packages where they are missing.
@@ -22,13 +22,13 @@ QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tes
 	./tests/once/joining ./tests/storing/onfailure ./tests/watermill/wiring ./tests/storing/modes ./tests/brokers/delivery \
 	$(wildcard ./tests/storing/*) ./tests/ordinary/... ./tests/watermill/... ./tests/once/... $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
-# How often the targets run each test, and which.
+# How often the targets run each test, and which. SUITES selects other packages.
 COUNT ?= 1
 RUN   ?= .
 
 # The linter and the tests use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
-# everything once. .ci/standalone and `make test_release` use the versions in each module's own go.mod, as users get them.
-WORKSPACE = $(CURDIR)/go.work
+# everything once. .ci/standalone and `.ci/run install` use the versions in each module's own go.mod, as users get them.
+WORKSPACE = $(or $(WORKSPACE_FILE),$(CURDIR)/go.work)
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing
 # of ours. Only this package of it can be left out: others have copies of generic code, which the linker may use for all, and
@@ -45,7 +45,6 @@ UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
-TEST      = $(SETTINGS) $(GO_TEST)
 
 .DEFAULT_GOAL = help
 .PHONY: help
@@ -69,7 +68,7 @@ test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
 test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
-		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(filter-out $(TOO_NEW),$(QUICK))
+		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(filter-out $(TOO_NEW),$(or $(SUITES),$(QUICK)))
 
 # The workspace, brokers/kafka and the newest NATS server need Go 1.26. On Go 1.25, `make test` uses the oldest dependencies
 # that the other libraries allow.
@@ -91,7 +90,7 @@ FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, Rabbit
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
 	@$(call install)
-	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(REAL:%=./%/...) $(SHORT:%=./%/...)
+	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(or $(SUITES),$(REAL:%=./%/...) $(SHORT:%=./%/...))
 
 .PHONY: docs
 docs: ## Check the links and code blocks of the docs
@@ -102,14 +101,14 @@ lint: $(LINT) ## Check style and common mistakes in every module
 	@for module in $(TOGETHER); do .ci/standalone $$module go list -deps -test ./... >/dev/null || \
 		{ echo "$$module: run make tidy"; exit 1; }; done # a workspace hides a requirement that is missing
 	@$(SETTINGS) GOMEMLIMIT=6GiB $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
-	@cd tests/s3test && $(SETTINGS) GOWORK=off $(CURDIR)/$(LINT) run --allow-parallel-runners ./...
+	@cd tests/s3test && $(SETTINGS) GOWORK=off "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...
 
 .PHONY: fmt
 fmt: $(LINT) ## Format every module
-	@for module in $(MODULES); do (cd $$module && $(CURDIR)/$(LINT) fmt ./...) || exit 1; done
+	@for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(LINT)" fmt ./...) || exit 1; done
 
 # With the flags of Vitess's build, so that all tools share the standard library.
-GO_INSTALL = GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN=$(CURDIR)/bin go install -gcflags=all=-dwarf=false -ldflags='-s -w'
+GO_INSTALL = GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN="$(CURDIR)/bin" go install -gcflags=all=-dwarf=false -ldflags='-s -w'
 $(LINT):
 	@echo "building golangci-lint $(GOLANGCI_LINT_VERSION), some minutes"
 	$(GO_INSTALL) github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)

@@ -15,7 +15,7 @@ import (
 
 // debianPackages maps the servers that come from Debian to their package and
 // to a check whether it is there. Kafka is not in Debian; see kafka_install.go.
-// PgBouncer and Prometheus are never shared, and so not among [Names].
+// PgBouncer, Prometheus and the browser Chromium are never shared, and so not among [Names].
 // NATS needs no package if [NATSVersion] selects its Go module.
 var debianPackages = map[string]struct {
 	pkg       string
@@ -44,6 +44,10 @@ var debianPackages = map[string]struct {
 	}},
 	"prometheus": {"prometheus", "about half a minute", func() error {
 		_, err := exec.LookPath("prometheus")
+		return err
+	}},
+	"chromium": {"chromium", "about a minute", func() error {
+		_, err := exec.LookPath("chromium")
 		return err
 	}},
 	"pgbouncer": {"pgbouncer", "a few seconds", func() error {

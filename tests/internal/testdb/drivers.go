@@ -11,7 +11,7 @@ import (
 	"github.com/mattn/go-sqlite3"
 )
 
-// With the build tag drivers, every suite runs under otelsql, and SQLite uses mattn/go-sqlite3. See make test_drivers.
+// With the build tag drivers, every suite runs under otelsql, and SQLite uses mattn/go-sqlite3. See .ci/run drivers.
 func init() {
 	sql.Register("mattn", mattnDriver{})
 

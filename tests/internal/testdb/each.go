@@ -83,7 +83,7 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn Test) {
 }
 
 // ForEachDialect is ForEach with SQLite and one of the PostgreSQL drivers, for behaviour that does not depend on the driver.
-// Some tests use one, and some the other, and half of them run on MariaDB, too. With make test_all each uses all.
+// Some tests use one, and some the other, and half of them run on MariaDB, too. With .ci/run exhaustive each uses all.
 // All of them run on a MySQL server that was selected for the run.
 func ForEachDialect(t *testing.T, sentence string, fn Test) {
 	t.Helper()

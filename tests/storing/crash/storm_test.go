@@ -12,7 +12,7 @@ import (
 // consumers are those of the storm: they write their effects in InTx, in the middleware's transaction, and in none.
 var consumers = []string{"once", "same", "plain"}
 
-// forEach runs fn for each of the engines, in parallel, and for all with make test_all.
+// forEach runs fn for each of the engines, in parallel, and for all with .ci/run exhaustive.
 func forEach(t *testing.T, engines []testdb.Engine, fn func(t *testing.T, engine testdb.Engine)) {
 	t.Helper()
 
