@@ -82,7 +82,7 @@ func TestDrop(t *testing.T) {
 		require.Eventually(t, "the invoice is deleted", func() bool { return db.Count(t, "inbox_outputs") == 2 })
 		require.Equal(t, "dropped", drop(t, db, end), true)
 	})
-	// Report 35: logos-delivery 4106
+	// Reported in logos-delivery 4106
 	forOneDriver(t, "removes the outputs of the partition's events, and no others", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		event := eventAt(time.Now())

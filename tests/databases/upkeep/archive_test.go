@@ -15,7 +15,7 @@ import (
 func TestArchive(t *testing.T) {
 	t.Parallel()
 
-	// Report 28: NServiceBus.NHibernate 143
+	// Reported in NServiceBus.NHibernate 143
 	testdb.ForEachDialect(t, "every row is archived before it is deleted, in batches that are small enough for a short transaction", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		var (
 			mu   sync.Mutex
@@ -95,7 +95,7 @@ func TestArchive(t *testing.T) {
 		require.Equal(t, "effects", s.Effects(t)["e1"], 2)
 	}))
 
-	// Report 6: Wolverine 3116
+	// Reported in Wolverine 3116
 	testdb.ForEachDialect(t, "consumers do not wait for the archive, neither with duplicates nor with new events", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		entered, finish := make(chan struct{}, 1), make(chan struct{})
 		s := newService(t, db, inbox.WithArchive(func(context.Context, []inbox.Entry) error {

@@ -28,7 +28,7 @@ func bury(t testing.TB, s *service, ids ...string) {
 	testdb.Bury(t, s.Inbox, billing, "", errRefused, letters...)
 }
 
-// Report 26: gears-rust 4731
+// Reported in gears-rust 4731
 func TestDeadLetterRetention(t *testing.T) {
 	t.Parallel()
 

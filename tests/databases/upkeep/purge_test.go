@@ -17,7 +17,7 @@ import (
 func TestPurge(t *testing.T) {
 	t.Parallel()
 
-	// Report 7: Wolverine 1876, eventuate-tram-core 46
+	// Reported in Wolverine 1876, eventuate-tram-core 46
 	testdb.ForEachDialect(t, "old events are removed with their outputs, whatever their ids look like, and new ones stay", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		old := everyKind(3)
@@ -72,7 +72,7 @@ func TestPurge(t *testing.T) {
 		s.requireRows(t, "inbox_outputs", 2)
 	}))
 
-	// Report 27: SlimMessageBus 375
+	// Reported in SlimMessageBus 375
 	testdb.ForEachDialect(t, "old events are removed while consumers are always busy", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		fill(t, s, 500)
@@ -100,7 +100,7 @@ func TestPurge(t *testing.T) {
 		require.Equal(t, "purged", rows, 500)
 	}))
 
-	// Reports 6, 28 and 36: Wolverine 3116, NServiceBus.NHibernate 143, PerformanceMonitor 2386
+	// Reported in Wolverine 3116, NServiceBus.NHibernate 143, PerformanceMonitor 2386
 	testdb.ForEach(t, testdb.All, "old events leave in small batches, and the next pass continues after one that was interrupted", func(t *testing.T, db *testdb.DB) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		s := newService(t, db, inbox.WithHooks(inbox.Hooks{Purging: func(int64, float64) { interrupt() }}))
@@ -119,7 +119,7 @@ func TestPurge(t *testing.T) {
 		s.requireRows(t, "inbox", 0)
 	})
 
-	testdb.ForEachDialect(t, "two purges at the same time remove each row once", withSmallPool(func(t *testing.T, db *testdb.DB) { // Report 4: NServiceBus.Persistence.Sql 778, CAP 1809
+	testdb.ForEachDialect(t, "two purges at the same time remove each row once", withSmallPool(func(t *testing.T, db *testdb.DB) { // Reported in NServiceBus.Persistence.Sql 778, CAP 1809
 		s := newService(t, db)
 		fill(t, s, 4100)
 

@@ -29,7 +29,7 @@ func TestRun(t *testing.T) {
 		require.Eventually(t, "old rows are gone", func() bool { return s.Count(t, "inbox") == 0 })
 	}))
 
-	// Report 5: NServiceBus.NHibernate 334
+	// Reported in NServiceBus.NHibernate 334
 	testdb.ForEachDialect(t, "without a retention nothing is removed, but stale events are reported", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		s.process(t, "old", "stale")

@@ -15,7 +15,7 @@ import (
 )
 
 // A transaction that is open for long, as that of a report or a backup, keeps what was finished since in PostgreSQL's
-// tables and indexes. Report 24: PgQue 80, River 59, que 297.
+// tables and indexes. Reported in PgQue 80, River 59, que 297.
 func TestOldSnapshot(t *testing.T) {
 	t.Parallel()
 
