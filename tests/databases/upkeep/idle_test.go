@@ -17,6 +17,7 @@ func TestARetentionWithoutUpkeep(t *testing.T) {
 	errorsOf := func(t *testing.T, db *testdb.DB, warnAfter time.Duration) (*inbox.Inbox, func() int) {
 		t.Helper()
 
+		db.New(t) // migrates first, because the timer begins in inbox.New, and finds nothing to report without tables
 		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepWarning = warnAfter })
 
 		logger := fixture.NewLog()
