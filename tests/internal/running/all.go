@@ -23,6 +23,9 @@ func Slow(t testing.TB) bool {
 // them, always the same, so that each part of a combination is tested at least once.
 func All() bool { return os.Getenv("INBOX_TEST_ALL") != "" }
 
+// SamplesEngines reports whether a test may omit some of its engines. Otherwise every test must run on each engine that it supports.
+func SamplesEngines() bool { return testing.Short() || os.Getenv("INBOX_TEST_SAMPLE") != "" }
+
 // Some returns the first of these, or all of them if All is true.
 func Some[T any](these ...T) []T {
 	if All() {

@@ -3,7 +3,6 @@ package testdb
 import (
 	"hash/fnv"
 	"io"
-	"os"
 	"slices"
 	"testing"
 
@@ -20,6 +19,9 @@ func Included(t testing.TB, engines ...Engine) []Engine {
 		return e.Dialect != inbox.SQLite && !servers.Included(t, e.Server())
 	})
 }
+
+// Dialects returns an engine of each dialect for the case with this number. The PostgreSQL drivers take turns.
+func Dialects(number int) []Engine { return withOneDriver(All, uint32(number)) }
 
 // Default returns the engine for a test that needs any database: lib/pq, or SQLite in a run without PostgreSQL.
 func Default() Engine {
@@ -46,7 +48,7 @@ func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 		engines = []Engine{SQLite}
 	case testing.Short():
 		engines = withOneDriver(engines, hash)
-	case os.Getenv("INBOX_TEST_SAMPLE") != "":
+	case running.SamplesEngines():
 		engines = withOneDriver(engines, hash)
 
 		if i := slices.IndexFunc(engines, func(e Engine) bool { return e.Dialect == inbox.Postgres }); i >= 0 && hash%3 != 0 {
@@ -82,21 +84,14 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn Test) {
 	})
 }
 
-// ForEachDialect is ForEach with SQLite and one of the PostgreSQL drivers, for behaviour that does not depend on the driver.
-// Some tests use one, and some the other, and half of them run on MariaDB, too. With .ci/run exhaustive each uses all.
-// All of them run on a MySQL server that was selected for the run.
+// ForEachDialect is ForEach with SQLite, MySQL and one of the PostgreSQL drivers, for behaviour that does not depend on the driver.
+// With [running.All], it uses both drivers.
 func ForEachDialect(t *testing.T, sentence string, fn Test) {
 	t.Helper()
 
 	engines := All
-
 	if !running.All() {
-		hash := hashName(t, sentence)
-		engines = withOneDriver([]Engine{PQ, PGX, SQLite}, hash)
-
-		if hash/2%2 == 0 || isMySQLSelected() {
-			engines = append(engines, MySQL)
-		}
+		engines = withOneDriver(engines, hashName(t, sentence))
 	}
 
 	ForEach(t, engines, sentence, fn)
@@ -121,8 +116,4 @@ func hashName(t *testing.T, sentence string) uint32 {
 	_, _ = io.WriteString(h, t.Name()+sentence)
 
 	return h.Sum32()
-}
-
-func isMySQLSelected() bool {
-	return os.Getenv(servers.MySQLVersion) != "" || os.Getenv(servers.MariaDBVersion) != "" || os.Getenv(servers.UnshardedVitess) != ""
 }

@@ -33,7 +33,7 @@ type scenario struct {
 	outbox     bool
 	warm       bool // the process has handled some events and skipped one before
 	duplicate  bool // the event was handled before
-	anyEngine  bool // the engines are the same in this, so SQLite and MySQL take turns
+	anyEngine  bool // the engines are the same in this, so SQLite and MySQL take turns in a sample
 }
 
 // engines returns the engines for the scenario with this number. The PostgreSQL drivers take turns, because behind the fault
@@ -44,7 +44,7 @@ func (s scenario) engines(number int) []testdb.Engine {
 	}
 
 	postgres := []testdb.Engine{testdb.PGX, testdb.PQ}[number%2]
-	if s.anyEngine {
+	if s.anyEngine && running.SamplesEngines() {
 		return []testdb.Engine{postgres, []testdb.Engine{testdb.MySQL, testdb.SQLite}[number%2]}
 	}
 

@@ -14,7 +14,10 @@ import (
 
 func TestBadInput(t *testing.T) {
 	t.Parallel()
-	engines := running.Some(testdb.SQLite, testdb.PGX) // nearly all of it is noticed before the database is asked
+	engines := []testdb.Engine{testdb.SQLite, testdb.PGX}
+	if running.SamplesEngines() { // nearly all of it is noticed before the database is asked
+		engines = engines[:1]
+	}
 	testdb.ForEach(t, engines, "causes an error of one line that names it, and changes nothing", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 

@@ -138,6 +138,8 @@ func TestHandlersThatShareRows(t *testing.T) {
 
 		if running.All() || *services > 0 {
 			engines = testdb.All
+		} else if !running.SamplesEngines() {
+			engines = testdb.Dialects(i)
 		}
 
 		for _, engine := range testdb.Included(t, engines...) {

@@ -64,8 +64,12 @@ func TestHistories(t *testing.T) {
 
 	for i, w := range all {
 		engines := testdb.Included(t, testdb.All...)
-		if !running.All() {
-			engines = []testdb.Engine{engines[(i+int(*seed))%len(engines)]}
+		turn := i + int(*seed)
+
+		if running.SamplesEngines() {
+			engines = []testdb.Engine{engines[turn%len(engines)]}
+		} else if !running.All() {
+			engines = testdb.Dialects(turn)
 		}
 
 		testdb.ForEach(t, engines, w.String(), func(t *testing.T, db *testdb.DB) {

@@ -12,12 +12,15 @@ import (
 // consumers are those of the storm: they write their effects in InTx, in the middleware's transaction, and in none.
 var consumers = []string{"once", "same", "plain"}
 
-// forEach runs fn for each of the engines, in parallel, and for all with .ci/run exhaustive.
+// forEach runs fn for each of the engines, in parallel, and for both servers unless the run samples engines.
 func forEach(t *testing.T, engines []testdb.Engine, fn func(t *testing.T, engine testdb.Engine)) {
 	t.Helper()
 
-	if running.All() {
+	switch {
+	case running.All():
 		engines = testdb.Servers
+	case !running.SamplesEngines():
+		engines = []testdb.Engine{testdb.PQ, testdb.MySQL}
 	}
 
 	for _, engine := range testdb.Included(t, engines...) {
