@@ -1,0 +1,73 @@
+package poison
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+)
+
+func TestAnInterruptedMessageIsNotPoisoned(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		cause          error
+		stale, inInbox bool
+		deliveries     int
+	}{
+		"in a shutdown":              {deliveries: maxOverruns - 1},
+		"before its arrival":         {stale: true, deliveries: maxStaleArrivals - 1},
+		"by a preset":                {cause: ordering.ErrTakenBack, deliveries: 2 * maxOverruns},
+		"while the inbox is waiting": {inInbox: true, deliveries: 2 * maxOverruns},
+	} {
+		var interrupt context.CancelCauseFunc
+
+		h := FailuresOnly(swallow, func(msg *message.Message) ([]*message.Message, error) {
+			interrupt(c.cause)
+			if c.inInbox {
+				NoteInboxError(msg.Context())
+			}
+
+			return nil, context.Canceled
+		})
+
+		for n := range c.deliveries {
+			ctx, cancel := context.WithCancelCause(t.Context())
+			interrupt = cancel
+			if c.stale {
+				interrupt(c.cause)
+			}
+
+			if _, err := h(message.NewMessageWithContext(ctx, "1", nil)); err == nil {
+				t.Fatalf("%s: delivery %d is acked", name, n+1)
+			}
+		}
+	}
+}
+
+func TestAFailureThatAPresetHasTakenBackReturnsToTheBroker(t *testing.T) {
+	t.Parallel()
+
+	ctx, cancel := context.WithCancelCause(t.Context())
+	succeeded := Watch(message.NewMessageWithContext(ctx, "1", nil))
+	failed := Watch(message.NewMessageWithContext(ctx, "2", nil))
+	poisoned := Watch(message.NewMessageWithContext(ctx, "3", nil))
+
+	cancel(ordering.ErrTakenBack)
+	NoteInboxError(failed)
+	poisoned.msg.Metadata.Set(routed.PoisonHandlerKey, message.HandlerNameFromCtx(ctx))
+
+	for d, want := range map[*Delivery]bool{succeeded: false, failed: true, poisoned: true} {
+		if got := d.MustReturn(); got != want {
+			t.Errorf("message %s must return: got %t, want %t", d.msg.UUID, got, want)
+		}
+	}
+
+	if err := CheckPublished([]*message.Message{poisoned.msg}); !errors.Is(err, ordering.ErrTakenBack) {
+		t.Errorf("publishing the poison copy returned %v", err)
+	}
+}
