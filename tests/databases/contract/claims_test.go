@@ -20,6 +20,19 @@ var claims = []contract{
 	},
 	{sentence: "finds out whether a key is free", when: once(each(isFree)), rows: heldAndFree(returned)},
 	{sentence: "finds the free keys among several", when: once(areFree), rows: heldAndFree(returned)},
+	{
+		sentence: "claims no event of a held key in an old table",
+		only:     testdb.Postgres,
+		when:     withHighSeqs(claimUnlessHeld),
+		rows:     heldAndFree(recorded + claimed),
+	},
+	{
+		sentence: "claims no batch of a held key in an old table",
+		only:     testdb.Postgres,
+		when:     withHighSeqs(once(claimBatch)),
+		rows:     heldAndFree(recorded + claimed),
+	},
+	{sentence: "finds the free keys in an old table", only: testdb.Postgres, when: withHighSeqs(once(areFree)), rows: heldAndFree(returned)},
 	{sentence: "claims a stored message only with its token", when: once(each(claimLeased)), rows: claimable},
 	{sentence: "claims stored messages only with their tokens", when: once(claimLeasedBatch), rows: claimable},
 	{
@@ -71,6 +84,14 @@ var claims = []contract{
 		})),
 		rows: onlyProcessed,
 	},
+	{
+		sentence: "keeps each event's fingerprint",
+		when:     once(compareFingerprints),
+		rows: []row{
+			{"first", "", recorded + claimed},
+			{"second", "", recorded + claimed},
+		},
+	},
 	{sentence: "reads the duplicates of a batch", when: once(duplicates), rows: onlyProcessed},
 }
 
@@ -103,6 +124,18 @@ func heldAndFree(ifFree string) []row {
 		{"a dead letter", dead + unlisted + "ordering_key=5", unchanged},
 		{"behind the dead letter", "order=5", ifFree},
 		{"the first of its key", "order=7", ifFree},
+	}
+}
+
+// withHighSeqs numbers the messages above the series that PostgreSQL's test for held keys has as a hint for the planner.
+func withHighSeqs(next action) action {
+	return func(w *world) (store.Keys, error) {
+		w.exec("ALTER TABLE {payloads} ALTER seq RESTART WITH 1000000")
+		defer w.exec("ALTER TABLE {payloads} ALTER seq RESTART")
+
+		w.arrange()
+
+		return next(w)
 	}
 }
 
@@ -201,4 +234,30 @@ func duplicates(w *world, tx *store.Tx) (store.Keys, error) {
 	}
 
 	return keys, err
+}
+
+func compareFingerprints(w *world, tx *store.Tx) (store.Keys, error) {
+	keys := w.keys()
+	added, err := tx.MarkProcessed(w.ctx, []store.Event{{Key: keys[0], Fingerprint: 1}, {Key: keys[1], Fingerprint: 2}})
+	require.OK(w.t, err)
+
+	sightings, err := w.Processed(w.ctx, tx, keys)
+	require.OK(w.t, err)
+	require.Equal(w.t, "from Processed", sightings[keys[1]].Fingerprint, 2)
+
+	sightings, err = w.Unfinished(w.ctx, tx, keys)
+	require.OK(w.t, err)
+	require.Equal(w.t, "from Unfinished", sightings[keys[1]].Fingerprint, 2)
+
+	records, err := w.Duplicates(w.ctx, tx, keys)
+	require.OK(w.t, err)
+	require.Equal(w.t, "from Duplicates", records[keys[1]].Fingerprint, 2)
+
+	for _, withOutputs := range []bool{false, true} {
+		record, err := w.Record(w.ctx, tx, keys[1], withOutputs)
+		require.OK(w.t, err)
+		require.Equal(w.t, "from Record", record.Fingerprint, 2)
+	}
+
+	return added, nil
 }

@@ -2,11 +2,14 @@ package contract_test
 
 import (
 	"cmp"
+	"math"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 const (
@@ -27,6 +30,21 @@ var completions = []contract{
 		),
 	},
 	{sentence: "releases a message only with its token", when: once(release), rows: fenced(row{"leased", leased, retried})},
+	{
+		sentence: "ignores stale outcomes beside the valid outcome of a message",
+		when: once(func(w *world, tx *store.Tx) (store.Keys, error) {
+			valid := w.events[0].token()
+
+			return w.Release(w.ctx, tx, []queue.Completion{
+				{Token: store.Token{Key: valid.Key, Owner: names["other"], Number: valid.Number}, Outcome: queue.Dead},
+				{Token: store.Token{Key: valid.Key, Owner: valid.Owner, Number: 3}, Outcome: queue.Dead},
+				{Token: valid, Outcome: queue.Retry, Delay: 2 * time.Hour},
+			})
+		}),
+		rows: []row{
+			{"leased", leased, retried},
+		},
+	},
 	{
 		sentence: "applies the outcome of an attempt",
 		when:     once(release),
@@ -70,6 +88,14 @@ var completions = []contract{
 		},
 	},
 	{
+		sentence: "adds no history to a message that fills a packet",
+		only:     []testdb.Engine{testdb.MySQL},
+		when:     once(each(extendLargest)),
+		rows: []row{
+			{"largest", leased, unchanged},
+		},
+	},
+	{
 		sentence: "marks only a dead letter as exhausted",
 		when: once(each(func(w *world, tx *store.Tx, e event) (bool, error) {
 			return false, w.MarkExhausted(w.ctx, tx, e.key, 5)
@@ -105,4 +131,12 @@ func release(w *world, tx *store.Tx) (store.Keys, error) {
 
 func deleteMessages(w *world, tx *store.Tx) (store.Keys, error) {
 	return nil, w.DeleteMessages(w.ctx, tx, w.keys())
+}
+
+// extendLargest enlarges a message, writes a history, and cuts the message down to its last byte.
+func extendLargest(w *world, tx *store.Tx, e event) (bool, error) {
+	require.OK(w.t, tx.Run(w.ctx, "UPDATE {payloads} SET message = REPEAT('m', @@max_allowed_packet - 1000)"))
+	require.OK(w.t, w.WriteHistories(w.ctx, tx, []queue.HistoryWrite{{Key: e.key, Keep: math.MaxInt32, Records: []byte("new")}}))
+
+	return false, tx.Run(w.ctx, "UPDATE {payloads} SET message = RIGHT(message, 1)")
 }

@@ -65,6 +65,16 @@ var locks = []contract{
 		},
 	},
 	{sentence: "records events past a running handler", only: testdb.Servers, when: skipping("ledger", storeEvents), rows: beingHandled},
+	{
+		sentence: "claims a batch past the handler of another event",
+		only:     testdb.Servers,
+		when:     skipping("ledger", claimBatch),
+		rows: []row{
+			{"new", "", recorded + claimed},
+			{"duplicate", processed, unchanged},
+			{"being handled", leased + busy + unlisted, unchanged},
+		},
+	},
 	{sentence: "requeues past a running handler", only: testdb.Servers, when: skipping("payloads", requeue), rows: beingHandled},
 	{sentence: "discards past a running handler", only: testdb.Servers, when: skipping("payloads", discard), rows: beingHandled},
 	{sentence: "takes turns past a running handler", only: testdb.Servers, when: skipping("payloads", makeNotDue), rows: beingHandled},
@@ -129,6 +139,22 @@ var locks = []contract{
 		},
 	},
 	{
+		sentence: "requeues no message that is losing its turn during its delay",
+		only:     testdb.Servers,
+		when:     racing("due_at= not_before=future", requeue),
+		rows: []row{
+			{"delayed", stored + busy + "due_at=future", "due_at= not_before=future"},
+		},
+	},
+	{
+		sentence: "requeues no dead letter twice",
+		only:     testdb.Servers,
+		when:     racing("dead_at= requeued", requeue),
+		rows: []row{
+			{"requeued", dead + busy + "ordering_key=1 last_error=e", "dead_at= requeued"},
+		},
+	},
+	{
 		sentence: "leaves the turn to a message that is being fetched",
 		only:     testdb.Servers,
 		when:     racing(takenOver, makeNotDue),
@@ -158,6 +184,15 @@ var locks = []contract{
 		},
 	},
 	{
+		sentence: "sees a duplicate that is newer than the snapshot of a batch",
+		only:     []testdb.Engine{testdb.MySQL},
+		when:     claimAfterSnapshot,
+		rows: []row{
+			{"duplicate", "", processed},
+			{"new", "", recorded + claimed},
+		},
+	},
+	{
 		sentence: "takes back no claim that was replaced since it was found",
 		only:     []testdb.Engine{testdb.MySQL},
 		when: func(w *world) (store.Keys, error) {
@@ -172,7 +207,7 @@ var locks = []contract{
 const fetchedAfterRetry = takenOver + "dead_at= last_error=e not_before=future"
 
 var (
-	beingHandled   = []row{{"being handled", leased + busy + "owner=other ordering_key=1", unchanged}}
+	beingHandled   = []row{{"being handled", leased + busy + "owner=other ordering_key=1 last_error=e not_before=future", unchanged}}
 	beingTakenOver = []row{{"taken over", leased + busy, takenOver}}
 )
 
@@ -201,20 +236,39 @@ func skipping(table string, fn call) action {
 
 // racing makes a call that must wait for a change to the busy message, and then commits that change.
 func racing(change string, fn call) action {
-	return func(w *world) (keys store.Keys, err error) {
-		var caller sync.WaitGroup
-		defer caller.Wait()
+	return func(w *world) (store.Keys, error) { return w.race(w.update("payloads", change), once(fn)) }
+}
 
-		other := w.begin(w.update("payloads", change))
-		defer func() { _ = other.Rollback() }()
+// race commits a statement when an action waits for it.
+func (w *world) race(statement string, waiter action) (keys store.Keys, err error) {
+	var caller sync.WaitGroup
+	defer caller.Wait()
 
-		caller.Go(func() { keys, err = once(fn)(w) })
-		w.db.AwaitLock(w.t, "%"+w.db.Schema+"%")
-		require.OK(w.t, other.Commit())
-		caller.Wait()
+	other := w.begin(statement)
+	defer func() { _ = other.Rollback() }()
 
-		return keys, err
-	}
+	caller.Go(func() { keys, err = waiter(w) })
+	w.db.AwaitLock(w.t, "%"+w.db.Schema+"%")
+	require.OK(w.t, other.Commit())
+	caller.Wait()
+
+	return keys, err
+}
+
+func claimAfterSnapshot(w *world) (store.Keys, error) {
+	tx, err := w.store.Begin(w.ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.OK(w.t, err)
+
+	defer tx.End(nil)
+
+	_, err = w.Processed(w.ctx, tx, w.keys())
+	require.OK(w.t, err)
+	w.exec(w.recordFirst(processed))
+
+	keys, err := claimBatch(w, tx)
+	require.OK(w.t, err)
+
+	return keys, tx.Commit(w.ctx)
 }
 
 // interrupt commits a change just before the call's statement that contains a text. MySQL needs two statements where others need one.

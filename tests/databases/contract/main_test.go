@@ -31,7 +31,7 @@ func TestAnEngine(t *testing.T) {
 		databases = append(databases, open(t, e))
 	}
 
-	checkAll(t, databases, slices.Concat(claims, storing, leases, completions, ordering, results, purges, resolutions, upkeep, locks))
+	checkAll(t, databases, slices.Concat(claims, storing, leases, completions, ordering, results, purges, resolutions, upkeep, locks, limits))
 }
 
 func TestAPartitionedLedger(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 var ordering = []contract{
@@ -37,6 +38,29 @@ var ordering = []contract{
 			{"leased", leased + "ordering_key=3", unchanged},
 			{"requeued and leased", leased + "ordering_key=5 requeued", unchanged},
 			{"behind the requeued message", stored + "ordering_key=5", unchanged},
+			{"blocking", blocking + "ordering_key=7", unchanged},
+			{"requeued and blocked", stored + "ordering_key=7 requeued", unchanged},
+		},
+	},
+	{
+		sentence: "takes no bound from a requeued message",
+		only:     testdb.Servers,
+		when: once(func(w *world, tx *store.Tx) (store.Keys, error) {
+			order, bounds := w.orderingKeys()
+			found, err := w.MakeDue(w.ctx, tx, order, bounds)
+
+			isBound := store.Keys{}
+			for i, e := range w.events {
+				isBound[e.key] = found[order[i]] != 0
+			}
+
+			return isBound, err
+		}),
+		rows: []row{
+			{"first", stored + "ordering_key=1", "due_at=now" + returned},
+			{"leased", leased + "ordering_key=3", returned},
+			{"requeued", stored + "ordering_key=5 requeued", "due_at=now"},
+			{"requeued and leased", leased + "ordering_key=7 requeued", unchanged},
 		},
 	},
 	{

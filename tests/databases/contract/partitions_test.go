@@ -37,6 +37,22 @@ var partitions = []contract{
 		},
 	},
 	{
+		sentence: "keeps a partition whose new event is not committed yet",
+		when: func(w *world) (store.Keys, error) {
+			w.attach(period.Range)
+
+			return w.race(w.recordFirst(unprocessed), func(w *world) (store.Keys, error) {
+				_, err := postgres.Engine{}.EmptyPartition(w.ctx, w.runWithArrival(0, ""), period, w.cutoff())
+
+				return nil, err
+			})
+		},
+		rows: []row{
+			{"late", "", unprocessed},
+			{"expired", processed, unchanged},
+		},
+	},
+	{
 		sentence: "keeps the outputs of an event that is processed again",
 		when:     emptyPartition(3, unprocessed+claimed),
 		rows: []row{
@@ -81,6 +97,13 @@ var partitions = []contract{
 		},
 	},
 	{
+		sentence: "locks the ledger before the partition that it drops, as consumers do",
+		when:     dropBesideConsumer,
+		rows: []row{
+			{"late", "", processed},
+		},
+	},
+	{
 		sentence: "purges no event at the same address of another partition",
 		when: func(w *world) (store.Keys, error) {
 			w.attach(
@@ -118,7 +141,7 @@ func (w *world) runWithArrival(n int, words string) store.Run {
 	return func(ctx context.Context, _ store.Limits, fn func(tx *store.Tx) error) error {
 		n--
 		if n == 0 {
-			w.exec(w.insert(tables[0], event{parse(w.t, words), w.events[0].key}))
+			w.exec(w.recordFirst(words))
 		}
 
 		return w.store.Write(ctx, fn)
@@ -143,4 +166,22 @@ func dropPartition(arrivalBefore int, wantDropped bool) action {
 
 		return nil, err
 	}
+}
+
+func dropBesideConsumer(w *world) (store.Keys, error) {
+	w.attach(period.Range)
+
+	consumer := w.begin("LOCK TABLE ONLY {ledger} IN ROW EXCLUSIVE MODE")
+	defer func() { _ = consumer.Rollback() }()
+
+	done := make(chan error, 1)
+	go func() { done <- postgres.Engine{}.DropPartition(w.ctx, w.runWithArrival(0, ""), period) }()
+
+	w.db.AwaitLock(w.t, "LOCK%"+w.db.Schema+"%")
+
+	_, err := consumer.Exec(w.sql(w.recordFirst(processed)))
+	require.OK(w.t, err)
+	require.OK(w.t, consumer.Commit())
+
+	return nil, <-done
 }

@@ -34,9 +34,10 @@ var purges = []contract{
 			return scanByTime(w, tx, afterFirst(w))
 		}),
 		rows: []row{
-			{"at the position", processed + untimed, unchanged},
+			{"at the position", processed + untimed + "processed_at=earlier", unchanged},
 			{"next", processed + untimed, returned},
-			{"before the position", processed + untimed + "processed_at=earlier", unchanged},
+			{"with a time in its key", processed, unchanged},
+			{"before the position", processed + untimed + "processed_at=earliest", unchanged},
 			{"recent", processed + untimed + "processed_at=now", unchanged},
 		},
 	},
@@ -49,8 +50,9 @@ var purges = []contract{
 			return nil, err
 		}),
 		rows: []row{
-			{"at the position", processed + untimed, unchanged},
+			{"at the position", processed + untimed + "processed_at=earlier", unchanged},
 			{"next", processed + untimed, deleted},
+			{"with a time in its key", processed, unchanged},
 			{"on the next page", processed + untimed, unchanged},
 		},
 	},
@@ -128,5 +130,5 @@ func scanByTime(w *world, tx *store.Tx, after store.Position) (store.Keys, error
 
 // afterFirst has the time of receipt in Seq, by which MySQL breaks ties.
 func afterFirst(w *world) store.Position {
-	return store.Position{At: w.micros("past"), Seq: int64(w.micros("earlier")), Key: w.events[0].key}
+	return store.Position{At: w.micros("earlier"), Seq: int64(w.micros("earlier")), Key: w.events[0].key}
 }

@@ -17,6 +17,7 @@ var storing = []contract{
 			{"new", "", recorded},
 			{"processed", processed, unchanged},
 			{"unprocessed", unprocessed, unchanged},
+			{"another event", processed + unlisted, unchanged},
 		},
 	},
 	{

@@ -67,6 +67,11 @@ func (w *world) insert(in table, e event) string {
 	return fmt.Sprintf("INSERT INTO {%s} (%s) VALUES (%s)", in.name, columns, strings.Join(values, ", "))
 }
 
+// recordFirst returns a statement that adds the first event to the ledger.
+func (w *world) recordFirst(words string) string {
+	return w.insert(tables[0], event{parse(w.t, words), w.events[0].key})
+}
+
 // update returns a statement that changes the busy event.
 func (w *world) update(table, words string) string {
 	var assignments []string
