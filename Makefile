@@ -16,11 +16,11 @@ SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console br
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox \
 	_examples/monitoring _examples/service
-# The packages of `make test`. They need neither git, nor a cloud SDK, nor Prometheus.
-# The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
-QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tests/once/conformance ./tests/storing/crash \
-	./tests/once/joining ./tests/storing/onfailure ./tests/watermill/wiring ./tests/storing/modes ./tests/brokers/delivery \
-	$(wildcard ./tests/storing/*) ./tests/ordinary/... ./tests/watermill/... ./tests/once/... $(UNITS)
+# The packages of `make test`, which check each guarantee directly. Whole services, the manual's remedies and the operators' tools
+# are left to `make test_full`. The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
+QUICK = ./tests/storing/stored ./tests/once/batching ./tests/once/conformance ./tests/once/joining ./tests/storing/onfailure \
+	./tests/once/publishing ./tests/watermill/middlewares ./tests/ordinary/poisonqueue ./tests/once/faults ./tests/databases/contract \
+	./tests/watermill/wiring ./tests/brokers/delivery $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which. SUITES selects other packages.
 COUNT ?= 1
@@ -85,7 +85,7 @@ oldest-go:
 endif
 
 FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
-	pairs of faults, large tables, the archive, the metrics, the examples and the docs.
+	pairs of faults, large tables, whole services, the command line, the archive, the metrics, the examples and the docs.
 
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts

@@ -35,16 +35,17 @@ func Default() Engine {
 // Sample returns the included engines for the subtest with this name. Two kinds of run leave out repetitions, and use one of the
 // PostgreSQL drivers for a test. The choice is the same in every run.
 //
-//   - With -short, only every seventh test that SQLite can run is repeated on a server, where creating the tables costs more than
-//     most tests.
+//   - With -short, a test that SQLite can run is not repeated on a server, where creating the tables costs more than most tests.
 //   - With INBOX_TEST_SAMPLE, only every third test that PostgreSQL can run is repeated on the other engines.
+//
+// The suite databases/contract tests each engine's SQL without sampling.
 func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 	t.Helper()
 
 	hash := hashName(t, name)
 
 	switch {
-	case testing.Short() && slices.Contains(engines, SQLite) && hash%7 != 0:
+	case testing.Short() && slices.Contains(engines, SQLite):
 		engines = []Engine{SQLite}
 	case testing.Short():
 		engines = withOneDriver(engines, hash)
