@@ -36,7 +36,7 @@ func Example() {
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(14*24*time.Hour))
+	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour))
 	if err != nil {
 		log.Fatal(err)
 	}

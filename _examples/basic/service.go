@@ -33,7 +33,7 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
 	db.SetMaxOpenConns(50)
 	db.SetMaxIdleConns(50)
-	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(14*24*time.Hour)))
+	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(30*24*time.Hour)))
 	check(ib.Migrate(ctx))
 	db = ib.DB() // after the pool's settings, and before any repository
 	repo := NewRepository(db)

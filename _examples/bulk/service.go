@@ -27,7 +27,7 @@ func newInbox(ctx context.Context, db *sql.DB, opts ...inbox.Option) (*inbox.Inb
 	opts = append(opts,
 		inbox.WithTable("bulk_example.inbox"),
 		inbox.WithBatching(batch),
-		inbox.WithRetention(14*24*time.Hour),
+		inbox.WithRetention(30*24*time.Hour),
 	)
 
 	ib, err := inbox.New(db, inbox.Postgres, opts...)

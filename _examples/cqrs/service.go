@@ -36,7 +36,7 @@ type broker interface {
 
 // addShop adds the inbox and the handlers to the router. No other function knows about the inbox.
 func addShop(ctx context.Context, router *message.Router, db *sql.DB, commands, events broker) (*shop, error) {
-	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(14*24*time.Hour))
+	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(30*24*time.Hour))
 	if err != nil {
 		return nil, err
 	}

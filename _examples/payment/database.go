@@ -24,7 +24,7 @@ func openInbox(ctx context.Context, file string, logger watermill.LoggerAdapter)
 		return nil, nil, err
 	}
 
-	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(14*24*time.Hour), inbox.WithLogger(logger))
+	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(30*24*time.Hour), inbox.WithLogger(logger))
 	if err == nil {
 		err = ib.Migrate(ctx)
 	}

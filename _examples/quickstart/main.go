@@ -17,7 +17,7 @@
 //	-inbox=false  runs the same program with a plain transaction instead of the inbox
 //	-events FILE  uses your own events: one JSON object per line, with the fields source (may be empty), id, type,
 //	              order_id, customer and amount_cents. Lines with the same source and id are the same event.
-//	-db FILE      keeps the database. Within 14 days, another run with the same events charges nobody again.
+//	-db FILE      keeps the database. Within 30 days, another run with the same events charges nobody again.
 //
 // Start reading in service.go, which has the inbox and the handler. The rest starts and stops the service
 // (instance.go), causes failures (delivery.go), simulates a broker (broker.go) and prints the table (report.go).

@@ -20,7 +20,7 @@ const (
 
 // addInbox puts the inbox in front of the router's handlers. It returns the database that they use instead of db.
 func addInbox(ctx context.Context, router *message.Router, db *sql.DB, opts ...inbox.Option) (*sql.DB, error) {
-	opts = append(opts, inbox.WithRetention(14*24*time.Hour))
+	opts = append(opts, inbox.WithRetention(30*24*time.Hour))
 
 	ib, err := inbox.New(db, inbox.SQLite, opts...)
 	if err != nil {

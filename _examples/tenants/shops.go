@@ -89,7 +89,7 @@ func openShop(ctx context.Context, file string) (*shop, error) {
 		return nil, errors.Join(fmt.Errorf("%s: %w", file, err), db.Close())
 	}
 
-	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(14*24*time.Hour))
+	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(30*24*time.Hour))
 	if err == nil {
 		err = ib.Migrate(ctx)
 	}

@@ -56,7 +56,7 @@ func emptyInbox(ctx context.Context, db *sql.DB) (*inbox.Inbox, error) {
 	}
 
 	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable("bench_memory.inbox"),
-		inbox.WithRetention(14*24*time.Hour), inbox.WithLogger(watermill.NopLogger{}))
+		inbox.WithRetention(30*24*time.Hour), inbox.WithLogger(watermill.NopLogger{}))
 	if err != nil {
 		return nil, err
 	}

@@ -78,7 +78,7 @@ func serve(spec instanceSpec) error {
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(14*24*time.Hour)))
+	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour)))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
 	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(time.Minute))

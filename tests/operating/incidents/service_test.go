@@ -68,7 +68,7 @@ func runService(s spec) error {
 	registry, logger := prometheus.NewRegistry(), watermill.NopLogger{}
 	m := must(metrics.New(registry, metrics.WithScrapeTimeout(time.Minute)))
 	ib := must(inbox.New(must(sql.Open("postgres", s.DSN)), inbox.Postgres,
-		inbox.WithTable(s.Schema+".inbox"), inbox.WithRetention(14*24*time.Hour), inbox.WithHooks(m.Hooks())))
+		inbox.WithTable(s.Schema+".inbox"), inbox.WithRetention(30*24*time.Hour), inbox.WithHooks(m.Hooks())))
 	m.Watch(ib)
 
 	publisher := must(amqp.NewPublisher(queues(s.Broker), logger))

@@ -74,7 +74,7 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 func (s *shop) open(opts ...inbox.Option) {
 	s.t.Helper()
 
-	defaults := []inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(14 * 24 * time.Hour)}
+	defaults := []inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(30 * 24 * time.Hour)}
 	s.ib = s.pool.New(s.t, append(defaults, opts...)...)
 	s.repo = s.ib.DB()
 	s.t.Cleanup(func() { require.OK(s.t, s.repo.Close()) })
