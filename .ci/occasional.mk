@@ -9,12 +9,14 @@ test_released: $(SERVERS) $(REPORT) ## Run today's SUITES (default ./tests/ordin
 	@cd bin/released/$(RELEASE) && INBOX_TEST_RELEASE=$(RELEASE) "$(CURDIR)/$(SERVERS)" $(if $(WITH),-with $(WITH),$(if $(SUITES),,-with postgres,mariadb,nats)) -- \
 		env $(SETTINGS) GOWORK="$$PWD/go.work" "$(CURDIR)/$(REPORT)" -- $(GO_TEST) -json $(or $(SUITES),./tests/ordinary)
 
-# Without optimisation, which would only take longer.
+# Without optimisation, which would only take longer. The command's main package only adds three cloud SDKs to cli, and these take
+# minutes to compile, so `.ci/run releases` covers it.
+COMMAND = ./cmd/inbox/cli
 .PHONY: platforms
 platforms: ## Compile the published modules for Windows and macOS
 	@for platform in windows/amd64 darwin/arm64; do \
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} GOFLAGS= CGO_ENABLED=0 GOGC=400 go build '-gcflags=all=-dwarf=false -N -l' \
-			$(patsubst %,./%/...,$(filter-out _examples/% tests%,$(MODULES))) || exit 1; done
+			$(patsubst %,./%/...,$(filter-out cmd/% _examples/% tests%,$(MODULES))) $(COMMAND) || exit 1; done
 
 .PHONY: fuzz
 fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
