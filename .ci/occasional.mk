@@ -77,8 +77,8 @@ tidy: ## Tidy every go.mod
 		.ci/standalone --save $$module go mod tidy || exit 1; done
 
 .PHONY: pin
-pin: ## Make the published modules and the folders in EXAMPLES require HEAD, which must be on main, and commit that; see docs/dev/releasing.md
-	@go run ./tests/repository/release pin $(EXAMPLES)
+pin: ## Make the published modules and the examples require HEAD, which must be on main, and commit that; see docs/dev/releasing.md
+	@go run ./tests/repository/release pin
 
 .PHONY: check_pins
 check_pins: ## Fail if a module requires an outdated or unknown commit of another module

@@ -1,8 +1,8 @@
 // Command release maintains the versions at which the repository's modules require each other. It pushes nothing.
 //
-//	release pin [EXAMPLE...]  make the published modules and the named examples require HEAD, and commit
-//	release check             fail if the pins are out of date
-//	release tag v0.1.0        commit and tag a release of all modules
+//	release pin         make the published modules and the examples require HEAD, and commit
+//	release check       fail if the pins are out of date
+//	release tag v0.1.0  commit and tag a release of all modules
 //
 // docs/dev/releasing.md explains when to run each command.
 package main
@@ -33,8 +33,8 @@ func run(args []string) error {
 	}
 
 	switch {
-	case len(args) >= 1 && args[0] == "pin":
-		return pin(top, args[1:]...)
+	case len(args) == 1 && args[0] == "pin":
+		return pin(top)
 	case len(args) == 1 && args[0] == "check":
 		return checkPins(top)
 	case len(args) == 2 && args[0] == "tag":
@@ -46,7 +46,7 @@ func run(args []string) error {
 
 		return nil
 	default:
-		return errors.New("usage: release pin [EXAMPLE...] | check | tag VERSION")
+		return errors.New("usage: release pin | check | tag VERSION")
 	}
 }
 

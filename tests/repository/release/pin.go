@@ -12,11 +12,11 @@ import (
 	gomodule "golang.org/x/mod/module"
 )
 
-// pin makes the published modules, and the examples in the given folders, require the other modules at HEAD, and commits that.
+// pin makes the published modules and the examples require the other modules at HEAD, and commits that.
 //
 // One commit is enough for modules that depend on each other in layers. At HEAD, archive still requires an older core,
 // but cmd/inbox requires both at HEAD, and the go command selects the newer version.
-func pin(top string, examples ...string) error {
+func pin(top string) error {
 	if err := checkCommitted(top); err != nil {
 		return err
 	}
@@ -35,12 +35,6 @@ func pin(top string, examples ...string) error {
 		return err
 	}
 
-	for _, folder := range examples {
-		if !slices.ContainsFunc(modules, func(m module) bool { return m.folder == folder }) {
-			return fmt.Errorf("%q is not a module's folder, such as _examples/service", folder)
-		}
-	}
-
 	cache, err := os.MkdirTemp("", "inbox-pin-")
 	if err != nil {
 		return err
@@ -53,10 +47,6 @@ func pin(top string, examples ...string) error {
 	}
 
 	for _, m := range modules {
-		if !m.isPublished() && !slices.Contains(examples, m.folder) {
-			continue
-		}
-
 		if err := m.require(top, versions); err != nil {
 			return err
 		}
@@ -65,7 +55,7 @@ func pin(top string, examples ...string) error {
 	return all(top, []string{"commit", "--all", "--message", "modules: pin " + head})
 }
 
-// checkPins fails unless users who install a module from this commit get the code that the workspace builds.
+// checkPins fails unless users who install a module or copy an example from this commit get the code that the workspace builds.
 func checkPins(top string) error {
 	modules, err := readModules(top)
 	if err != nil {
@@ -82,7 +72,7 @@ func checkPins(top string) error {
 		}
 
 		for _, r := range m.Require {
-			if m.isPublished() && isOwn(r.Mod.Path) && !checked[r.Mod] {
+			if isOwn(r.Mod.Path) && !checked[r.Mod] {
 				checked[r.Mod] = true
 				problems = append(problems, checkPin(top, r.Mod))
 			}

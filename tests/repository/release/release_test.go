@@ -17,12 +17,22 @@ const top = "../../.."
 
 //nolint:paralleltest // strangers share the module cache, and clean it up
 func TestStrangersCanUseMainFromAGitURL(t *testing.T) {
-	repository := cloneHead(t)
+	newStrangerOnMain(t, cloneHead(t)).useEverything(t)
+}
 
-	s := newStranger(t, repository, "main")
-	s.env = append(s.env, "GONOPROXY="+root)
-	s.env = append(s.env, redirectGit(repository)...)
-	s.useEverything(t)
+// An example's tests run its program.
+//
+//nolint:paralleltest // strangers share the module cache, and clean it up
+func TestEachExampleRunsFromACopy(t *testing.T) {
+	repository := cloneHead(t)
+	require.OK(t, pin(repository))
+
+	s := newStrangerOnMain(t, repository)
+	for _, m := range s.modules {
+		if name, isExample := strings.CutPrefix(m.folder, "_examples/"); isExample {
+			t.Run(name, func(t *testing.T) { s.run(t, s.copyOf(t, m.folder), "go", "test", "-vet=off", "./...") })
+		}
+	}
 }
 
 //nolint:paralleltest // strangers share the module cache, and clean it up
@@ -53,12 +63,7 @@ func TestPinsFollowTheCodeThatUsersCompile(t *testing.T) {
 	t.Parallel()
 
 	repository := cloneHead(t)
-	require.ErrorNames(t, pin(repository, "service"), "not a module's folder")
-	require.OK(t, pin(repository, "_examples/service"))
-
-	unpublished, err := git(repository, "diff", "--name-only", "HEAD~1", "_examples", "tests")
-	require.OK(t, err)
-	require.Equal(t, "other pinned files", strings.Fields(unpublished), []string{"_examples/service/go.mod", "_examples/service/go.sum"})
+	require.OK(t, pin(repository))
 
 	appendTo(t, repository, "README.md", "\n")
 	appendTo(t, repository, "event_test.go", "\n")
@@ -76,6 +81,10 @@ func TestPinsFollowTheCodeThatUsersCompile(t *testing.T) {
 	require.OK(t, all(repository, []string{"switch", "main"}, []string{"merge", "feature"}))
 	require.OK(t, pin(repository))
 	require.OK(t, checkPins(repository))
+
+	require.OK(t, all(repository, []string{"restore", "--source=HEAD~1", "_examples/cqrs"}))
+	require.ErrorNames(t, checkPins(repository), "make pin", "inbox.go")
+	require.OK(t, all(repository, []string{"restore", "_examples/cqrs"}))
 
 	require.OK(t, all(repository, []string{"reset", "--soft", "HEAD~2"}, []string{"commit", "--message", "Squash"}))
 	require.ErrorNames(t, checkPins(repository), "rewritten")

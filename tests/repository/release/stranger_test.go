@@ -52,6 +52,17 @@ func newStranger(t *testing.T, repository, version string) stranger {
 	return s
 }
 
+// newStrangerOnMain gets the modules from a git URL.
+func newStrangerOnMain(t *testing.T, repository string) stranger {
+	t.Helper()
+
+	s := newStranger(t, repository, "main")
+	s.env = append(s.env, "GONOPROXY="+root)
+	s.env = append(s.env, redirectGit(repository)...)
+
+	return s
+}
+
 // cachedFiles returns the entries of the module cache that come from this repository.
 func (s stranger) cachedFiles(t *testing.T, cache string) (names []string) {
 	t.Helper()
@@ -130,11 +141,19 @@ func (s stranger) importLibrary(t *testing.T, path string) {
 	s.run(t, s.newProject(t, source, path+"@"+s.version), "go", "run", ".")
 }
 
+func (s stranger) copyOf(t *testing.T, folder string) (dir string) {
+	t.Helper()
+
+	dir = t.TempDir()
+	require.OK(t, os.CopyFS(dir, os.DirFS(filepath.Join(s.repository, folder))))
+
+	return dir
+}
+
 func (s stranger) copyExample(t *testing.T, folder string) {
 	t.Helper()
 
-	dir := t.TempDir()
-	require.OK(t, os.CopyFS(dir, os.DirFS(filepath.Join(s.repository, folder))))
+	dir := s.copyOf(t, folder)
 
 	switch filepath.Base(folder) {
 	case "basic":
