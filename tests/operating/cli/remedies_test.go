@@ -6,8 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -61,5 +67,103 @@ func TestOperatorsRemedies(t *testing.T) {
 
 		require.Equal(t, "exit code", c.ProcessState.ExitCode(), negative)
 		requireHas(t, string(mail), "dead letter")
+	})
+}
+
+func TestDrainingTheInbox(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "lists a delayed message, and runs it early", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Poll", 100*time.Millisecond)
+
+		s := withNothing(t, db)
+		broker := running.NewBroker()
+		router := running.NewRouter(t)
+
+		_, err := s.ib.AddConsumerHandler(router, "billing", "orders", broker, func(*message.Message) error { return nil })
+		require.OK(t, err)
+		running.Run(t, router)
+
+		msg := message.NewMessage("e1", nil)
+		delay.Message(msg, delay.For(24*time.Hour))
+		broker.Deliver(t, msg)
+
+		requireHas(t, s.shell(t, "inbox stale --older-than 0s"), s.key)
+		requireHas(t, s.shell(t, "inbox retry KEY"), "1 retried")
+		db.AwaitEmptyQueue(t)
+		requireHas(t, s.shell(t, "inbox show KEY"), "state         processed")
+	})
+}
+
+func TestForgettingAnEventWithItsOwnTime(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "needs --time, and lets it run again", func(t *testing.T, db *testdb.DB) {
+		at := time.Now().Truncate(time.Second)
+		s := newStation(t, db, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return at, true }))
+
+		calls := 0
+		handler := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+			calls++
+
+			return nil, nil
+		})
+
+		_, err := handler(message.NewMessage("e1", nil))
+		require.OK(t, err)
+
+		const forget = "forget e1 --consumer billing --source orders --yes"
+
+		s.run(t, negative, strings.Fields(forget)...)
+		s.run(t, done, strings.Fields(forget+" --time "+at.Format(time.RFC3339))...)
+
+		_, err = handler(message.NewMessage("e1", nil))
+		require.OK(t, err)
+		require.Equal(t, "calls", calls, 2)
+	})
+}
+
+func TestPartitioningAnExistingTable(t *testing.T) {
+	t.Parallel()
+
+	postgres := []testdb.Engine{testdb.PGX}
+	daily := inbox.WithPartitioning(24 * time.Hour)
+
+	testdb.ForEach(t, postgres, "works between dropping and recreating a view", func(t *testing.T, db *testdb.DB) {
+		s := withOldEvent(t, db)
+		view := db.Table("report")
+		create := "CREATE VIEW " + view + " AS SELECT event_id FROM " + db.Inbox()
+
+		db.Exec(t, create)
+		require.ErrorNames(t, db.NewUnmigrated(t, daily).Migrate(t.Context()), "drop it first")
+
+		db.Exec(t, "DROP VIEW "+view)
+		db.New(t, daily)
+		db.Exec(t, create)
+
+		s.deliver(t, "e2")
+		require.Equal(t, "events in the view", db.Int(t, "SELECT count(*) FROM "+view), 2)
+	})
+
+	testdb.ForEach(t, postgres, "can keep its name in a publication", func(t *testing.T, db *testdb.DB) {
+		db.New(t)
+		db.Exec(t, "CREATE PUBLICATION "+db.Schema+" FOR TABLE "+db.Inbox())
+		t.Cleanup(func() { db.Exec(t, "DROP PUBLICATION "+db.Schema) })
+
+		if db.Int(t, "SHOW server_version_num") < 130000 { // which lacks the setting
+			require.ErrorNames(t, db.NewUnmigrated(t, daily).Migrate(t.Context()), "PUBLICATION")
+
+			return
+		}
+
+		db.Exec(t, "ALTER PUBLICATION "+db.Schema+" SET (publish_via_partition_root = true)")
+		db.New(t, daily)
+
+		const query = "SELECT string_agg(DISTINCT tablename::text, ' ') FROM pg_publication_tables WHERE pubname = $1"
+
+		var published string
+
+		require.OK(t, db.QueryRowContext(t.Context(), query, db.Schema).Scan(&published))
+		require.Equal(t, "published tables", published, "inbox")
 	})
 }

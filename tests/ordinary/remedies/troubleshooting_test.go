@@ -6,7 +6,15 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestTroubleshooting(t *testing.T) {
@@ -31,6 +39,60 @@ func TestTroubleshooting(t *testing.T) {
 		run:    republishPoisonedWithAnID,
 		want:   "9 effects, 0 repeated, 1 poisoned",
 	}})
+
+	if servers.Included(t, "nats") {
+		follow(t, []remedy{{
+			name:   "setting an unreadable message aside",
+			page:   "docs/troubleshooting.md",
+			quotes: []string{"let it return the raw bytes under a new UUID"},
+			run:    setAnUnreadableMessageAside,
+			want:   "not gob",
+		}})
+	}
+}
+
+// lenientGob marks the messages that Watermill's Gob unmarshaler refuses.
+type lenientGob struct{}
+
+func (lenientGob) Unmarshal(raw *natsgo.Msg) (*message.Message, error) {
+	msg, err := wmnats.GobMarshaler{}.Unmarshal(raw)
+	if err != nil {
+		msg = message.NewMessage(watermill.NewUUID(), raw.Data)
+		msg.Metadata.Set("unreadable", "true")
+	}
+
+	return msg, nil
+}
+
+// setAnUnreadableMessageAside returns the payload that reaches the poison queue.
+func setAnUnreadableMessageAside(t *testing.T, s *shop) string {
+	address := servers.Addr(t, "nats")
+	topic := "orders_" + watermill.NewULID()
+
+	producer, err := nats.NewDurablePublisher(address)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, producer.Close()) })
+	require.OK(t, producer.Publish(topic, message.NewMessage(watermill.NewUUID(), []byte("not gob"))))
+
+	subscriber, err := nats.NewSubscriber(wmnats.SubscriberConfig{
+		URL: address, QueueGroupPrefix: "billing", Unmarshaler: lenientGob{},
+		JetStream: wmnats.JetStreamConfig{DurablePrefix: "billing"},
+	}, running.Log(t))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+
+	s.open()
+	s.router.AddConsumerHandler("billing", topic, subscriber, func(msg *message.Message) error {
+		if msg.Metadata.Get("unreadable") != "" {
+			return inbox.Reject(msg.Context(), errors.New("unreadable"))
+		}
+
+		return s.charge(msg)
+	})
+	s.run()
+	require.Eventually(t, "the message is poisoned", func() bool { return s.broker.distinct("poison") > 0 })
+
+	return string(s.broker.messages("poison")[0].Payload)
 }
 
 func setOneMessageAsideUntilItsFix(_ *testing.T, s *shop) string {
@@ -41,7 +103,7 @@ func setOneMessageAsideUntilItsFix(_ *testing.T, s *shop) string {
 	s.open()
 	s.start(func(msg *message.Message) error {
 		if msg.UUID == harmful.UUID && !fixed.Load() {
-			return errors.New("set aside")
+			return inbox.Reject(msg.Context(), errors.New("set aside"))
 		}
 
 		return s.charge(msg)
