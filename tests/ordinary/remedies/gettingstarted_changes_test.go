@@ -1,7 +1,6 @@
 package remedies_test
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -48,10 +47,24 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "recording a failure outside",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Record the failure in a middleware before the inbox."},
-		run:     guideFailureRecord,
+		quotes:  []string{"Record the failure in a middleware between `PoisonQueue` and `Retry`."},
+		run:     guideFailureRecord(0),
 		problem: "0 saved, 0 published",
 		want:    "8 saved, 8 published",
+	}, {
+		name:    "recording a failure once",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Record only your handler's own errors"},
+		run:     guideFailureRecord(2),
+		problem: "48 saved, 48 published",
+		want:    "8 saved, 8 published",
+	}, {
+		name:    "filling a cache after the commit",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"finds the cached row and skips its INSERT"},
+		run:     guideFilledCache,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    allOnce,
 	}, {
 		name: "counting after the commit",
 		page: "docs/getting-started.md",
@@ -193,26 +206,6 @@ func guideNumber(ctx context.Context, s *shop, query string) (n int, err error) 
 	err = s.repo.QueryRowContext(ctx, query).Scan(&n)
 
 	return n, err
-}
-
-func guideFailureRecord(t *testing.T, s *shop) string {
-	s.open()
-	guideInsert(s, func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			outputs, err := h(msg)
-			if err != nil {
-				err = errors.Join(err, s.charge(msg), s.events.Publish("failures", msg.CopyWithContext()))
-			}
-
-			return outputs, err
-		}
-	}, s.follows)
-
-	guideDay(s, func(msg *message.Message) error {
-		return cmp.Or(s.write(msg.Context(), "rolled back"), errors.New("the card is refused"))
-	})
-
-	return fmt.Sprintf("%d saved, %d published", len(s.db.Effects(t)), s.broker.distinct("failures"))
 }
 
 func guideCounter(t *testing.T, s *shop) string {

@@ -57,7 +57,7 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		page: "docs/getting-started.md",
 		quotes: []string{
 			"Your own middleware that begins a transaction | **after**",
-			"Give a middleware that begins a transaction `ib.DB()`, and add it after `ib.Middleware`.",
+			"Add such a middleware after `ib.Middleware`, and begin its transaction on `ib.DB()`.",
 			"It must restore the message's context when it returns",
 		},
 		run:     guideOwnTransaction,

@@ -34,7 +34,44 @@ func TestHowItWorks(t *testing.T) {
 		run:     guideReadWriteRead,
 		problem: "4 calls, 1 retried, 1 logged",
 		want:    "3 calls, 0 retried, 0 logged",
+	}, {
+		name:    "repeating every message in flight",
+		page:    "docs/how-it-works.md",
+		quotes:  []string{"up to all messages that are in flight at that moment"},
+		engines: []testdb.Engine{testdb.PQ},
+		run:     guideFirstWave,
+		want:    "8 calls for 4 events, then 1 for the next",
 	}})
+}
+
+// guideFirstWave lets a wave of handlers ignore a failed statement before any of them has returned.
+func guideFirstWave(t *testing.T, s *shop) string {
+	var calls atomic.Int64
+
+	allHaveBegun := make(chan struct{})
+
+	s.db.Exec(t, "CREATE TABLE "+s.db.Table("customers")+" (id INT PRIMARY KEY)")
+	s.db.Exec(t, "INSERT INTO "+s.db.Table("customers")+" VALUES (1)")
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		_, _ = s.repo.ExecContext(msg.Context(), "INSERT INTO "+s.db.Table("customers")+" VALUES (1)")
+
+		if calls.Add(1) == wave {
+			close(allHaveBegun)
+		}
+
+		<-allHaveBegun
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliver(newOrder(0), newOrder(1), newOrder(2), newOrder(3))
+
+	first := calls.Load()
+
+	s.deliver(newOrder(wave))
+
+	return fmt.Sprintf("%d calls for %d events, then %d for the next", first, wave, calls.Load()-first)
 }
 
 // guideRepetitions delivers three events one after another, and counts the signs of a repetition.

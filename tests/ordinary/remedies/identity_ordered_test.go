@@ -38,7 +38,7 @@ func TestSwitchingToTimeOrderedIDs(t *testing.T) {
 	}, {
 		name:   "with an age limit",
 		page:   "docs/identity.md",
-		quotes: []string{"that option starts to refuse an old backlog."},
+		quotes: []string{"starts to refuse events that have waited beyond its limit."},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = []string{"untimed-id"}
 

@@ -28,7 +28,7 @@ func TestIdentity(t *testing.T) {
 	}, {
 		name:    "a stored id",
 		page:    "docs/identity.md",
-		quotes:  []string{"Store an id with the event, and copy it to the metadata `event_id`"},
+		quotes:  []string{"Give the event an id field, and copy it to the metadata `event_id`"},
 		run:     republishWithStoredID,
 		problem: "9 effects, 1 repeated, 0 poisoned",
 		want:    "9 effects, 0 repeated, 0 poisoned",
@@ -55,7 +55,7 @@ func TestIdentity(t *testing.T) {
 	}, {
 		name:    "CloudEvents beside an id function",
 		page:    "docs/identity.md",
-		quotes:  []string{"For CloudEvents, also pass `WithKnownProducers`."},
+		quotes:  []string{"To keep recognising CloudEvents beside this list, also pass `WithKnownProducers`."},
 		run:     republishCloudEvent,
 		problem: "9 effects, 1 repeated, 0 poisoned",
 		want:    "9 effects, 0 repeated, 0 poisoned",

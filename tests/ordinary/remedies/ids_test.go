@@ -19,7 +19,7 @@ func TestIDsAndKeys(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "replacing the id in a delayed copy's metadata",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Also change an id in the metadata or payload."},
+		quotes:  []string{"is in the metadata or payload, change it there too."},
 		run:     delayEventsWithIDsInMetadata,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,

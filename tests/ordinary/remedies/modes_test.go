@@ -49,7 +49,7 @@ func TestOtherModes(t *testing.T) {
 	}, {
 		name:    "asking for SERIALIZABLE in a middleware",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"If it asks for SERIALIZABLE, pass `WithConsumerTxOptions`."},
+		quotes:  []string{"For a SERIALIZABLE transaction, also pass `WithConsumerTxOptions`"},
 		run:     beginSerializable,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
@@ -90,7 +90,7 @@ func TestOtherModes(t *testing.T) {
 	}, {
 		name:    "skipping events behind a breaker",
 		page:    "docs/dead-letters.md",
-		quotes:  []string{"Under `Subscriber`, let `IsSuccessful` accept `ErrSkip`."},
+		quotes:  []string{"let `IsSuccessful` accept `ErrSkip`."},
 		run:     skipBehindABreaker,
 		problem: "opened: true",
 		want:    "opened: false",

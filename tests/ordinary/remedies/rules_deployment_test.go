@@ -79,7 +79,7 @@ func redeliverAfterTheCleanup(t *testing.T, s *shop) string {
 
 	retention := 24 * time.Hour
 	if s.follows {
-		retention = 14 * 24 * time.Hour
+		retention = 30 * 24 * time.Hour
 	}
 
 	cleaner := newShop(t, s.db, s.follows)

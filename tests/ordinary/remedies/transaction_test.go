@@ -25,7 +25,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "replacing watermill-sql's transaction",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Also replace watermill-sql's `TxFromContext` with `ib.DB()`."},
+		quotes:  []string{"Run the handler's statements on `ib.DB()` instead of that transaction."},
 		engines: []testdb.Engine{testdb.MySQL, testdb.PQ},
 		run:     chargeBehindWatermillSQL,
 		problem: "0 effects, 0 repeated, 0 poisoned",
