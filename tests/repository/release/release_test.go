@@ -20,8 +20,6 @@ func TestStrangersCanUseMainFromAGitURL(t *testing.T) {
 	newStrangerOnMain(t, cloneHead(t)).useEverything(t)
 }
 
-// An example's tests run its program.
-//
 //nolint:paralleltest // strangers share the module cache, and clean it up
 func TestEachExampleRunsFromACopy(t *testing.T) {
 	repository := cloneHead(t)
@@ -30,7 +28,7 @@ func TestEachExampleRunsFromACopy(t *testing.T) {
 	s := newStrangerOnMain(t, repository)
 	for _, m := range s.modules {
 		if name, isExample := strings.CutPrefix(m.folder, "_examples/"); isExample {
-			t.Run(name, func(t *testing.T) { s.run(t, s.copyOf(t, m.folder), "go", "test", "-vet=off", "./...") })
+			t.Run(name, func(t *testing.T) { s.runExample(t, m.folder) })
 		}
 	}
 }

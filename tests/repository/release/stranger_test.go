@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -163,6 +164,19 @@ func (s stranger) copyExample(t *testing.T, folder string) {
 	default:
 		s.run(t, dir, "go", "list", "-deps", "-test", "./...") // verifies go.mod and go.sum without compiling
 	}
+}
+
+// runExample runs a copied example through its tests, which check the program's results.
+func (s stranger) runExample(t *testing.T, folder string) {
+	t.Helper()
+
+	args := []string{"test", "-vet=off", "./..."}
+	if filepath.Base(folder) == "monitoring" { // checks itself, and needs a file of another module
+		rules := filepath.Join(s.repository, "metrics/alerts/rules.yml")
+		args = []string{"run", ".", "-db", servers.Addr(t, "postgres"), "-rules", rules}
+	}
+
+	s.run(t, s.copyOf(t, folder), "go", args...)
 }
 
 func (s stranger) newProject(t *testing.T, source []byte, requirements ...string) (dir string) {
