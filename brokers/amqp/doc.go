@@ -25,7 +25,7 @@
 // Each consumer of a topic needs its own queue. With NewDurableQueueConfig, all consumers share one queue, and each
 // receives only some of the messages. Subscribe logs a message if its queue has other consumers, but it cannot tell
 // whether they are instances of the same service. RabbitMQ confirms and drops messages that are published before a
-// queue exists; call SubscribeInitialize to create the queue in advance.
+// queue exists; call SubscribeInitialize to create the queue in advance, also for a poison topic.
 //
 // Only a preset notices a deleted exchange. Its user needs the configure permission on the exchange in RabbitMQ 4.2.6,
 // and any permission in later versions.

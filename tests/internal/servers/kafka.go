@@ -13,7 +13,7 @@ import (
 )
 
 // Kafka is an Apache Kafka broker that is its own KRaft controller. It creates
-// topics on first use, with three partitions, compacts within a second, and
+// topics on first use, with three partitions, compacts and expires records within a second, and
 // lets everyone do everything that no ACL speaks of.
 type Kafka struct {
 	instance
@@ -127,6 +127,8 @@ broker.heartbeat.interval.ms=500
 group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
 log.cleaner.backoff.ms=500
+log.initial.task.delay.ms=1000
+log.retention.check.interval.ms=1000
 
 authorizer.class.name=%[9]s
 allow.everyone.if.no.acl.found=true

@@ -1,0 +1,114 @@
+package managed_test
+
+import (
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// configure replaces the topic's own settings with one setting.
+func (tp *topic) configure(name, value string) {
+	tp.t.Helper()
+	require.OK(tp.t, tp.admin.AlterConfig(sarama.TopicResource, tp.name, map[string]*string{name: &value}, false))
+	require.Eventually(tp.t, "the broker has the setting", func() bool {
+		resource := &sarama.ConfigResource{Type: sarama.TopicResource, Name: tp.name}
+		results, err := tp.admin.DescribeConfigs([]*sarama.ConfigResource{resource}, sarama.DescribeConfigsOptions{})
+		require.OK(tp.t, err)
+
+		return slices.ContainsFunc(results[0].Configs, func(e sarama.ConfigEntry) bool { return e.Name == name && e.Value == value })
+	})
+}
+
+func (tp *topic) publishAt(partition int32, id string, at time.Time) {
+	tp.t.Helper()
+	require.Eventually(tp.t, "the record is published", func() bool {
+		_, _, err := tp.producer.SendMessage(&sarama.ProducerMessage{
+			Topic: tp.name, Partition: partition, Timestamp: at,
+			Headers: []sarama.RecordHeader{{Key: []byte(wmkafka.UUIDHeaderKey), Value: []byte(id)}},
+		})
+
+		return err == nil
+	})
+}
+
+// The test makes the requests of the two kafka-consumer-groups.sh commands in docs/brokers.md and docs/retention.md.
+func TestKafkaPresetFollowsAResetOfItsGroup(t *testing.T) {
+	t.Parallel()
+
+	now := time.Now()
+	tp := sharedTopic(t, 1)
+	tp.publishAt(0, "older", now.Add(-3*time.Hour))
+	tp.publishAt(0, "old", now.Add(-time.Hour))
+
+	resetTo := func(position int64) {
+		offset, err := tp.client.GetOffset(tp.name, 0, position)
+		require.OK(t, err)
+		tp.commit(0, offset)
+	}
+
+	resetTo(sarama.OffsetNewest)
+	tp.publish(0, "new")
+
+	first := tp.subscriber()
+	requireNext(t, subscribe(t, first, tp.name), "new")
+	require.OK(t, first.Close())
+
+	resetTo(now.Add(-2 * time.Hour).UnixMilli())
+
+	replayed := subscribe(t, tp.subscriber(kafka.WithPrefetch(1)), tp.name)
+	requireNext(t, replayed, "old")
+	requireNext(t, replayed, "new")
+}
+
+func TestKafkaPublisherSharesKeysWithJava(t *testing.T) {
+	t.Parallel()
+
+	const partitions = 5
+
+	tp := sharedTopic(t, partitions)
+	messages := subscribe(t, tp.subscriber(), tp.name)
+	byID := kafka.WithOrderingKey(func(msg *message.Message) string { return msg.UUID })
+	murmur2 := kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewMurmur2Partitioner })
+
+	agreesWithJava := func(pub message.Publisher) bool {
+		// The hashes are the results of Kafka's Utils.murmur2.
+		for key, hash := range map[string]int32{"21": -973932308, "foobar": -790332482, "abc": 479470107} {
+			require.OK(t, pub.Publish(tp.name, message.NewMessage(key, nil)))
+
+			msg := require.Await(t, "the record", messages)
+			partition, _ := wmkafka.MessagePartitionFromCtx(msg.Context())
+			msg.Ack()
+
+			if partition != (hash&math.MaxInt32)%partitions {
+				return false
+			}
+		}
+
+		return true
+	}
+
+	require.Equal(t, "the default agrees with Java", agreesWithJava(tp.publisher(byID)), false)
+	require.Equal(t, "murmur2 agrees with Java", agreesWithJava(tp.publisher(byID, murmur2)), true)
+}
+
+func TestKafkaPublisherSendsALargeRecordWithARaisedLimit(t *testing.T) {
+	t.Parallel()
+
+	tp := sharedTopic(t, 1)
+	tp.configure("max.message.bytes", "3000000")
+
+	large := message.NewMessage("large", make([]byte, 2_000_000))
+	require.ErrorNames(t, tp.publisher().Publish(tp.name, large), "MaxMessageBytes")
+
+	raised := tp.publisher(kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.MaxMessageBytes = 3_000_000 }))
+	require.Eventually(t, "the record is published", func() bool { return raised.Publish(tp.name, large) == nil })
+	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "large")
+}

@@ -1,0 +1,58 @@
+package managed_test
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// The test follows the steps of "Existing queues" in docs/brokers.md.
+func TestMovingToANewRabbitMQQueue(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PQ)
+	db.EffectsTable(t)
+	r := sharedRabbit(t)
+	r.provision(amqp091.Table{"x-message-ttl": 600_000})
+
+	start := func(consumer string, logged *log) (stop func()) {
+		sub, err := amqp.NewDurableSubscriber(r.url, consumer, amqp.WithLogger(logged), amqp.WithPrefetch(1))
+		require.OK(t, err)
+		t.Cleanup(func() { require.OK(t, sub.Close()) })
+
+		s := fixture.New(t, db)
+		router := running.NewRouter(t)
+		router.AddMiddleware(s.Inbox.Middleware)
+		router.AddConsumerHandler("billing", r.topic, sub, func(msg *message.Message) error {
+			return s.Write(msg.Context(), msg.UUID)
+		})
+
+		return running.Run(t, router)
+	}
+
+	stopOld := start("billing", r.log)
+	r.log.await(t, "ERROR", "x-message-ttl")
+	r.publish("old queue")
+
+	logged := newLog(t)
+	start("billing2", logged)
+	r.publish("both queues")
+	require.Eventually(t, "two events are handled", func() bool { return len(db.Effects(t)) == 2 })
+
+	stopOld()
+
+	_, err := r.admin.QueueDelete(r.queue, false, false, false)
+	require.OK(t, err)
+
+	r.publish("new queue")
+	require.Eventually(t, "three events are handled", func() bool { return len(db.Effects(t)) == 3 })
+	db.RequireOnce(t, "old queue", "both queues", "new queue")
+	logged.requireNoErrors(t)
+}
