@@ -73,8 +73,8 @@ func (ib *Inbox) openJoined() *sql.DB {
 // While the handler runs, such a statement needs a second connection and does not see the handler's writes. A write
 // commits at once, and again in each attempt. It fails within seconds if it needs a lock that the handler holds, even
 // through a foreign key; on SQLite, every write does. Behind Vitess or a proxy that pools transactions, it waits until
-// its own timeout instead. So record failed attempts in a middleware before [Inbox.Middleware], after the handler has
-// returned. Use the pool and a new context there.
+// its own timeout instead. So record failed attempts in a middleware between Retry and [Inbox.Middleware], after the
+// handler has returned. Use the pool and a new context there.
 func WithoutTx(ctx context.Context) context.Context {
 	return attempt.Detach(ctx)
 }

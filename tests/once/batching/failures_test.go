@@ -192,6 +192,28 @@ func TestFailureInABatch(t *testing.T) {
 		s.requireRecorded(t, 2)
 	})
 
+	for result, want := range map[error]int32{inbox.ErrSkip: 2, nil: 1} {
+		name := fmt.Sprintf("the result %v costs an earlier handler %d calls", result, want)
+
+		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
+			var calls atomic.Int32
+
+			s := newStation(t, db)
+			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
+				switch msg.UUID {
+				case "e1":
+					calls.Add(1)
+				case "e2":
+					return nil, result
+				}
+
+				return nil, nil
+			}
+			requireOK(t, s.together(t, deliveries("e1", "e2", "e3")...))
+			require.Equal(t, "calls of the earlier handler", calls.Load(), want)
+		})
+	}
+
 	// camel 24710, spring-integration 3609
 	testdb.ForEach(t, testdb.Postgres, "a message that aborts the transaction fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)

@@ -23,8 +23,8 @@ func withInbox(service ...fx.Option) fx.Option {
 				return ib.Publisher("events", pub)
 			}),
 			fx.Module("migration", fx.Invoke(migrateInbox)), // runs before the service starts
+			fx.Module("router", fx.Invoke(setUpRouter)),     // runs before handlers add their own middlewares
 			fx.Module("service", service...),
-			fx.Invoke(setUpRouter),
 		),
 	)
 }

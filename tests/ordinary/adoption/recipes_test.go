@@ -125,7 +125,7 @@ func newFxService(t *testing.T) fxService {
 	return fxService{db: newChargesDatabase(t), source: running.NewBroker(), receipts: receipts}
 }
 
-func (s fxService) module(t *testing.T) fx.Option {
+func (s fxService) module(t *testing.T, own ...message.HandlerMiddleware) fx.Option {
 	t.Helper()
 
 	return fx.Module("billing",
@@ -145,7 +145,7 @@ func (s fxService) module(t *testing.T) fx.Option {
 				err := db.QueryRowContext(msg.Context(), "SELECT reference FROM charges").Scan(new(string))
 
 				return errors.Join(err, pub.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)))
-			}))
+			})).AddMiddleware(own...)
 			lc.Append(fx.StartStopHook(func() { running.Run(t, router) }, router.Close))
 		}),
 	)
@@ -222,6 +222,32 @@ func TestRecipeForFxAddsTheInboxBetweenRetryAndTheTransactionOfTheService(t *tes
 
 	s.source.DeliverIDs(t, "order-1")
 	require.Equal(t, "charges after a failed attempt and its retry", countCharges(t, s.db), 1)
+}
+
+func TestRecipeForFxRunsAHandlersOwnMiddlewareInsideTheInbox(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	own := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			if _, inside := inbox.EventFromContext(msg.Context()); !inside {
+				t.Error("the handler's middleware runs before the router's middlewares")
+			}
+
+			return h(msg)
+		}
+	}
+
+	s := newFxService(t)
+
+	app := fxtest.New(t, withInbox(s.module(t, own)), fx.NopLogger).RequireStart()
+	defer app.RequireStop()
+
+	s.source.DeliverIDs(t, "order-1")
+	require.Equal(t, "charges", countCharges(t, s.db), 1)
 }
 
 func TestRecipeForFxStopsWithTheRouter(t *testing.T) {

@@ -91,7 +91,6 @@ func TestDataLayers(t *testing.T) {
 		name: "a row lock instead of a mutex",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"begin the transaction with an UPDATE of a shared row that already exists",
 			"Replace the mutex with a row lock.",
 			"lock rows in the same order in all handlers",
 		},

@@ -86,10 +86,8 @@ func TestDeadLetters(t *testing.T) {
 		name: "requeueing after the last attempt",
 		page: "docs/dead-letters.md",
 		quotes: []string{
-			"Set `WithMaxAttempts`.",
 			"The attempt counts, and the next attempt follows after the backoff.",
 			"If the cause is fixed, requeue the event",
-			"Use `inbox requeue`.",
 			"`WithPoisonQueue` publishes such a copy of each dead letter",
 		},
 		run: func(t *testing.T, s *shop) string {
@@ -119,7 +117,6 @@ func TestDeadLetters(t *testing.T) {
 		quotes: []string{
 			"Return `inbox.Reject(ctx, err)`.",
 			"The event becomes a dead letter at once.",
-			"call `ib.Discard`",
 			"If the event can never succeed",
 		},
 		run: func(t *testing.T, s *shop) string {

@@ -347,6 +347,7 @@ func countUnderSubscriber(t *testing.T, s *shop) string {
 }
 
 func skipBehindRecordErrors(t *testing.T, s *shop) string {
+	s.expected = []string{"record-errors-inside"}
 	s.open()
 	s.skipRetryingMiddlewares()
 	guideInsert(s, inbox.RecordErrors, false)

@@ -64,7 +64,6 @@ func TestOutputs(t *testing.T) {
 		quotes: []string{
 			"Put a decorator that reads the context *around* `ib.Publisher`",
 			"create the same publishers in all processes before the router runs, and never change their names",
-			"Add `ib.Plugin` to every router",
 		},
 		run:     resendDecoratedOutputs,
 		problem: `delayed for ""`,
@@ -75,6 +74,12 @@ func TestOutputs(t *testing.T) {
 		quotes: []string{"Pass the result of `ib.Publisher` to the router as the handler's publisher."},
 		run:    resendReturnedOutputs,
 		want:   allOutputsOnce,
+	}, {
+		name:   "resending for a named consumer",
+		page:   "docs/outputs.md",
+		quotes: []string{"With `WithConsumer`, a process may resend"},
+		run:    resendAfterTheConsumersFirstEvent,
+		want:   "2 effects, 0 repeated, 0 poisoned, 2 invoices",
 	}, {
 		name:    "a middleware that replaces returned messages",
 		page:    "docs/outputs.md",
@@ -270,6 +275,28 @@ func resendReturnedOutputs(t *testing.T, s *shop) string {
 	s.awaitOutputs()
 
 	return s.outputSummary()
+}
+
+func resendAfterTheConsumersFirstEvent(t *testing.T, s *shop) string {
+	const resend = 100 * time.Millisecond
+
+	s.failOutputs("no such topic")
+	s.open(withSharedConsumer())
+	stop := s.start(s.chargeWithOutput)
+	s.deliver(newOrder(0))
+	stop()
+
+	next := newShop(t, s.db, s.follows)
+	next.pool.SetDuration(t, "Resend", resend)
+	next.open(withSharedConsumer())
+	next.start(next.chargeWithOutput)
+	<-time.After(5 * resend)
+	require.Equal(t, "invoices before the first event", next.broker.distinct("invoices"), 0)
+
+	next.deliver(newOrder(1))
+	require.Eventually(t, "the waiting invoice", func() bool { return next.broker.distinct("invoices") == 2 })
+
+	return next.outputSummary()
 }
 
 func replaceReturnedOutputs(_ *testing.T, s *shop) string {

@@ -26,7 +26,7 @@ func TestStoreThenProcess(t *testing.T) {
 		name: "paying once beside a plain handler",
 		page: "docs/store-then-process.md",
 		quotes: []string{
-			"Skip the router's middlewares for this handler",
+			"Skip the router's middlewares for a slow handler",
 			"still charges each customer once",
 			"Send it `inbox.KeyOf(event)`",
 			"Each call needs its own name",
@@ -74,7 +74,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "giving the middleware to a handler without InTx",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"add `ib.Middleware` to handlers that write"},
+		quotes: []string{"give it `AddMiddleware(inbox.RecordErrors, ib.Middleware)`, in this order"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -93,7 +93,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "giving the middleware to a handler that only publishes",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"publish or return messages outside `InTx`"},
+		quotes: []string{"publishes or returns messages outside `InTx`"},
 		run: func(t *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -162,7 +162,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "limiting an attempt",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"`WithHandlerTimeout` limits each attempt", "Replace `Timeout` with"},
+		quotes: []string{"`WithHandlerTimeout` limits each attempt"},
 		run: func(_ *testing.T, s *shop) string {
 			var hung atomic.Bool
 

@@ -1,0 +1,217 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// TestLongHandlers has the advice for handlers that wait, or that work in several steps.
+func TestLongHandlers(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "allowing for the wait in Throttle",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"it must exceed `WithConcurrency` divided by the rate"},
+		run:     mailBehindAThrottle,
+		problem: "all sent: false",
+		want:    "all sent: true",
+	}, {
+		name:    "reporting progress",
+		page:    "docs/outputs.md",
+		quotes:  []string{"give it the context `inbox.WithoutTx(ctx)`"},
+		run:     reportProgressOfAHandler,
+		problem: "0 during the handler, 1 in all",
+		want:    "2 during the handler, 2 in all",
+	}, {
+		name:    "locking a row between two reads",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"begin the transaction with an UPDATE that changes an existing, shared row"},
+		engines: []testdb.Engine{testdb.MySQL},
+		run: func(t *testing.T, s *shop) string {
+			return depositBetweenTwoReads(t, s, "SELECT id FROM %s WHERE id = ? FOR UPDATE")
+		},
+		problem: "a web request can write: false",
+		want:    "a web request can write: true",
+	}, {
+		name:    "changing the locked row",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"an UPDATE that changes nothing can move the handler"},
+		engines: []testdb.Engine{testdb.MySQL},
+		run: func(t *testing.T, s *shop) string {
+			return depositBetweenTwoReads(t, s, "UPDATE %s SET version = version WHERE id = ?")
+		},
+		problem: "a web request can write: false",
+		want:    "a web request can write: true",
+	}, {
+		name:    "committing a transaction that holds a lock",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"Commit a transaction that only holds a lock."},
+		run:     chargeBesideALockingTx,
+		problem: "0 effects, 0 repeated, 1 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "recording errors before the middleware",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"Add `inbox.RecordErrors` before `ib.Middleware`"},
+		run:     skipAfterAMiddlewareHasWritten,
+		problem: "2 rows",
+		want:    "0 rows",
+	}})
+}
+
+// mailBehindAThrottle has a time limit that covers the wait behind 40 mails.
+func mailBehindAThrottle(t *testing.T, s *shop) string {
+	mails := make([]*message.Message, 64)
+	for i := range mails {
+		mails[i] = newOrder(i)
+	}
+
+	concurrency := len(mails)
+	if s.follows {
+		concurrency = 2
+	}
+
+	s.openForSlowHandler()
+	s.middlewares = append(s.middlewares, middleware.NewThrottle(20, time.Second).Middleware)
+	s.addSlowHandler(func(msg *message.Message) error { return msg.Context().Err() },
+		inbox.WithConcurrency(concurrency), inbox.WithHandlerTimeout(2*time.Second), inbox.WithMaxAttempts(1))
+	require.OK(t, s.ib.Pause(t.Context(), "billing")) // builds the backlog, however slow the machine is
+	s.run()
+	s.deliver(mails...)
+	require.OK(t, s.ib.Resume(t.Context(), "billing"))
+	s.awaitNothingUnfinished()
+
+	return fmt.Sprint("all sent: ", len(testdb.Dead(t, s.ib)) == 0)
+}
+
+// reportProgressOfAHandler has one event with two attempts.
+func reportProgressOfAHandler(_ *testing.T, s *shop) string {
+	var early atomic.Int64
+
+	s.open()
+	s.start(func(msg *message.Message) error {
+		ctx := msg.Context()
+		if s.follows {
+			ctx = inbox.WithoutTx(ctx)
+		}
+
+		err := s.events.Publish("progress", message.NewMessageWithContext(ctx, watermill.NewULID(), nil))
+		early.Store(int64(s.broker.distinct("progress")))
+
+		return err
+	})
+	s.deliver(newOrder(0))
+
+	return fmt.Sprintf("%d during the handler, %d in all", early.Load(), s.broker.distinct("progress"))
+}
+
+// depositBetweenTwoReads reads account 2, and locks and reads account 1. A web request then needs account 2.
+func depositBetweenTwoReads(t *testing.T, s *shop, wrongLock string) string {
+	var writable atomic.Bool
+
+	accounts := s.createLayersAccounts()
+	s.db.Exec(t, "ALTER TABLE "+accounts+" ADD version int DEFAULT 0")
+
+	lock := wrongLock
+	if s.follows {
+		lock = "UPDATE %s SET version = version + 1 WHERE id = ?"
+	}
+
+	read := "SELECT balance FROM " + accounts + " WHERE id = ?"
+
+	deposit := func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, fmt.Sprintf(lock, accounts), 1)
+		if err != nil {
+			return err
+		}
+
+		var balance int
+		if err := tx.QueryRowContext(ctx, read, 1).Scan(&balance); err != nil {
+			return err
+		}
+
+		_, err = tx.ExecContext(ctx, "UPDATE "+accounts+" SET balance = ? WHERE id = 1", balance+1)
+
+		return err
+	}
+
+	s.open()
+	s.start(func(msg *message.Message) error {
+		ctx := msg.Context()
+		if err := s.repo.QueryRowContext(ctx, read, 2).Scan(new(int)); err != nil {
+			return err
+		}
+
+		if err := s.inLayersTx(ctx, nil, func(tx *sql.Tx) error { return deposit(ctx, tx) }); err != nil {
+			return err
+		}
+
+		requestErr := s.db.QueryRowContext(t.Context(), read+" FOR UPDATE NOWAIT", 2).Scan(new(int))
+		writable.Store(requestErr == nil)
+
+		return nil
+	})
+	s.deliver(newOrder(0))
+	require.Equal(t, "deposits", s.db.Int(t, "SELECT sum(balance) FROM "+accounts), 1)
+
+	return fmt.Sprint("a web request can write: ", writable.Load())
+}
+
+func chargeBesideALockingTx(_ *testing.T, s *shop) string {
+	accounts := s.createLayersAccounts()
+
+	s.open()
+	s.start(func(msg *message.Message) error {
+		lock, err := s.repo.BeginTx(msg.Context(), nil)
+		if err != nil {
+			return err
+		}
+
+		unlock := lock.Rollback
+		if s.follows {
+			unlock = lock.Commit
+		}
+
+		_, lockErr := lock.ExecContext(msg.Context(), "UPDATE "+accounts+" SET balance = balance WHERE id = 1")
+		chargeErr := s.charge(msg)
+
+		return errors.Join(lockErr, chargeErr, unlock())
+	})
+	s.deliver(newOrder(0))
+
+	return s.summary()
+}
+
+func skipAfterAMiddlewareHasWritten(t *testing.T, s *shop) string {
+	s.open()
+	s.middlewares = []message.HandlerMiddleware{s.ib.Middleware, s.chargeInOwnTx(nil), inbox.RecordErrors}
+
+	if s.follows {
+		s.middlewares = []message.HandlerMiddleware{inbox.RecordErrors, s.ib.Middleware, s.chargeInOwnTx(nil)}
+	}
+
+	sub, err := s.ib.Subscriber("billing", s.source)
+	require.OK(t, err)
+
+	skip := func(context.Context) error { return inbox.ErrSkip }
+	s.router.AddConsumerHandler("billing", "orders", sub, s.refusingOrderZero(skip))
+	s.run()
+	s.deliver(newOrder(0))
+	s.db.AwaitEmptyQueue(t)
+
+	return fmt.Sprint(s.db.Count(t, "effects"), " rows")
+}
