@@ -25,7 +25,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	follow(t, []remedy{{
 		name:   "locking the parent row at REPEATABLE READ",
 		page:   "docs/getting-started.md",
-		quotes: []string{"UPDATE orders SET done = done"},
+		quotes: []string{"UPDATE orders SET version = version + 1"},
 		run: func(t *testing.T, s *shop) string {
 			if s.db.Engine == testdb.SQLite { // has only one level
 				return guideWriteSkew(t, s)
@@ -164,9 +164,9 @@ func guideWriteSkew(t *testing.T, s *shop, opts ...inbox.Option) string {
 		referenced = "parents"
 	}
 
-	s.db.Exec(t, "CREATE TABLE "+parents+" (id INT PRIMARY KEY, done INT)")
+	s.db.Exec(t, "CREATE TABLE "+parents+" (id INT PRIMARY KEY, done INT, version INT DEFAULT 0)")
 	s.db.Exec(t, "CREATE TABLE "+parts+" (parent INT, FOREIGN KEY (parent) REFERENCES "+referenced+" (id))")
-	s.db.Exec(t, "INSERT INTO "+parents+" VALUES (0, 0), (1, 0), (2, 0), (3, 0)")
+	s.db.Exec(t, "INSERT INTO "+parents+" (id, done) VALUES (0, 0), (1, 0), (2, 0), (3, 0)")
 	s.open(opts...)
 
 	overlap := guideOverlap(s)
@@ -176,7 +176,7 @@ func guideWriteSkew(t *testing.T, s *shop, opts ...inbox.Option) string {
 		id := strconv.Itoa(numberOf(msg) / 2)
 
 		if s.follows {
-			if _, err := s.repo.ExecContext(ctx, "UPDATE "+parents+" SET done = done WHERE id = "+id); err != nil {
+			if _, err := s.repo.ExecContext(ctx, "UPDATE "+parents+" SET version = version + 1 WHERE id = "+id); err != nil {
 				return err
 			}
 		}
@@ -261,11 +261,11 @@ func guideLen(m *sync.Map) (n int) {
 // guideMutex numbers invoices by counting an account's earlier invoices.
 func guideMutex(t *testing.T, s *shop) string {
 	accounts := s.db.Table("accounts")
-	s.db.Exec(t, "CREATE TABLE "+accounts+" (id INT PRIMARY KEY)")
-	s.db.Exec(t, "INSERT INTO "+accounts+" VALUES (1)")
+	s.db.Exec(t, "CREATE TABLE "+accounts+" (id INT PRIMARY KEY, version INT)")
+	s.db.Exec(t, "INSERT INTO "+accounts+" VALUES (1, 0)")
 	s.open()
 
-	lock := "UPDATE " + accounts + " SET id = id WHERE id = 1"
+	lock := "UPDATE " + accounts + " SET version = version + 1 WHERE id = 1"
 
 	var mu sync.Mutex
 
