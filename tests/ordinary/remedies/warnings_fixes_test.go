@@ -23,7 +23,7 @@ func TestFixesInWarnings(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "early-unlock",
 		page:    "docs/warnings.md",
-		quotes:  []string{"an UPDATE of a shared row"},
+		quotes:  []string{"an UPDATE that changes a row"},
 		engines: []testdb.Engine{testdb.MySQL, testdb.PQ}, // SQLite has no locks to release
 		run:     depositAfterReadingAndLocking,
 		problem: "balance [4], serializable: true",
@@ -76,11 +76,13 @@ func TestFixesInWarnings(t *testing.T) {
 // SERIALIZABLE, where the first read also locks its row.
 func depositAfterReadingAndLocking(t *testing.T, s *shop) string {
 	accounts := s.createLayersAccounts()
+	s.db.Exec(t, "ALTER TABLE "+accounts+" ADD version INT DEFAULT 0")
+
 	balanceOf := "SELECT balance FROM " + accounts + " WHERE id = "
 
 	lock := balanceOf + "1 FOR UPDATE"
 	if s.follows {
-		lock = "UPDATE " + accounts + " SET balance = balance WHERE id = 1"
+		lock = "UPDATE " + accounts + " SET version = version + 1 WHERE id = 1"
 	}
 
 	s.open()
