@@ -28,6 +28,7 @@ const (
 	getsNoEvent role = "idle"
 	getsAnEvent role = "event"
 	getsAKiller role = "killer"
+	hangs       role = "hang"
 )
 
 // run does not wait for Inbox.Run, like a program with `go ib.Run(ctx)`.
@@ -41,6 +42,10 @@ func (r role) run(ib *inbox.Inbox) error {
 			return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		}
 
+		if r == hangs {
+			select {}
+		}
+
 		return nil
 	})
 
@@ -52,7 +57,12 @@ func (r role) run(ib *inbox.Inbox) error {
 			time.Sleep(10 * time.Millisecond)
 		}
 
-		broker <- message.NewMessage(watermill.NewUUID(), nil)
+		id := watermill.NewUUID()
+		if r == hangs {
+			id = "e1" // the test redelivers it
+		}
+
+		broker <- message.NewMessage(id, nil)
 	}
 
 	return process.UntilStopped()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -143,6 +144,35 @@ func TestPartitioningAnExistingTable(t *testing.T) {
 
 		s.deliver(t, "e2")
 		require.Equal(t, "events in the view", db.Int(t, "SELECT count(*) FROM "+view), 2)
+	})
+
+	testdb.ForEach(t, postgres, "can get its trigger back, but not its foreign key", func(t *testing.T, db *testdb.DB) {
+		s := withOldEvent(t, db)
+		audit := db.Table("audit")
+		trigger := "CREATE TRIGGER audit AFTER INSERT ON " + db.Inbox() + " FOR EACH ROW EXECUTE FUNCTION " + audit + "()"
+		addKey := "ALTER TABLE " + audit + " ADD CONSTRAINT event FOREIGN KEY (key) REFERENCES " + db.Inbox()
+		dropKey := "ALTER TABLE " + audit + " DROP CONSTRAINT event"
+
+		db.Exec(t, "CREATE TABLE "+audit+" (key uuid)")
+		db.Exec(t, "CREATE FUNCTION "+audit+"() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO "+audit+" VALUES (NEW.key); RETURN NULL; END'")
+		db.Exec(t, trigger)
+		db.Exec(t, addKey)
+
+		db.Exec(t, "DROP TRIGGER audit ON "+db.Inbox())
+		db.Exec(t, dropKey)
+		s.run(t, done, "migrate", "--partitioning=24h")
+		db.Exec(t, trigger)
+
+		s.deliver(t, watermill.NewULID())
+		partitions := db.Lines(t, "SELECT i.tableoid::regclass::text FROM "+db.Inbox()+" i JOIN "+audit+" USING (key)")
+		require.Equal(t, "audited events", len(partitions), 1)
+
+		db.Exec(t, addKey)
+		_, err := db.ExecContext(t.Context(), "DROP TABLE "+partitions[0])
+		require.ErrorNames(t, err, "depend on it")
+
+		db.Exec(t, dropKey)
+		db.Exec(t, "DROP TABLE "+partitions[0])
 	})
 
 	testdb.ForEach(t, postgres, "can keep its name in a publication", func(t *testing.T, db *testdb.DB) {
