@@ -112,3 +112,30 @@ func TestKafkaPublisherSendsALargeRecordWithARaisedLimit(t *testing.T) {
 	require.Eventually(t, "the record is published", func() bool { return raised.Publish(tp.name, large) == nil })
 	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "large")
 }
+
+// The test follows "Copied metadata on Kafka" in docs/order.md.
+func TestACopyWithoutTheRecordKeyGetsItsOrderingKey(t *testing.T) {
+	t.Parallel()
+
+	tp := sharedTopic(t, 1)
+	messages := subscribe(t, tp.subscriber(), tp.name)
+	pub := tp.publisher(kafka.WithOrderingKey(func(msg *message.Message) string { return msg.UUID }))
+	send := func(msg *message.Message) *message.Message {
+		require.OK(t, pub.Publish(tp.name, msg))
+
+		received := require.Await(t, "the record", messages)
+		received.Ack()
+
+		return received
+	}
+
+	original := message.NewMessage("original", nil)
+	original.Metadata.Set(kafka.MetadataRecordKey, "consumed")
+
+	next := send(original).Copy()
+	next.UUID = "copy"
+	require.Equal(t, "the key with the entry", kafka.RecordKey(send(next)), "consumed")
+
+	delete(next.Metadata, kafka.MetadataRecordKey)
+	require.Equal(t, "the key without the entry", kafka.RecordKey(send(next)), "copy")
+}

@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The test checks "How long to keep" in docs/retention.md. It needs its own broker, because Kafka by default looks for
+// The test checks "How long to keep" in docs/retention.md. It needs its own broker, because a shared broker may look for
 // expired records only every five minutes.
 func TestKafkaRedeliversForItsRetentionPlusASegment(t *testing.T) {
 	t.Parallel()

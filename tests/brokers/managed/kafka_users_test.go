@@ -74,6 +74,9 @@ func TestKafkaUsersWithFewPermissions(t *testing.T) {
 	read.log.requireNoErrors(t)
 	require.ErrorNames(t, sub.SubscribeInitialize(missing), missing, "does not exist", "not authorized")
 
+	read.allow(sarama.AclResourceTopic, missing, sarama.AclOperationCreate)
+	require.Eventually(t, "the topic is created", func() bool { return sub.SubscribeInitialize(missing) == nil })
+
 	configured, err := kafka.NewSubscriber(wmkafka.SubscriberConfig{
 		Brokers: []string{server.Addr()}, ConsumerGroup: read.group,
 		InitializeTopicDetails: &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1},

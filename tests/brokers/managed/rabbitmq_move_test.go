@@ -3,13 +3,10 @@ package managed_test
 import (
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -27,14 +24,7 @@ func TestMovingToANewRabbitMQQueue(t *testing.T) {
 		require.OK(t, err)
 		t.Cleanup(func() { require.OK(t, sub.Close()) })
 
-		s := fixture.New(t, db)
-		router := running.NewRouter(t)
-		router.AddMiddleware(s.Inbox.Middleware)
-		router.AddConsumerHandler("billing", r.topic, sub, func(msg *message.Message) error {
-			return s.Write(msg.Context(), msg.UUID)
-		})
-
-		return running.Run(t, router)
+		return startBilling(t, db, r.topic, sub)
 	}
 
 	stopOld := start("billing", r.log)

@@ -98,3 +98,30 @@ func TestAMessageThatAnUnsafeConsumerHasLostCanBeRepublished(t *testing.T) {
 	s.editConsumer(func(c *natsgo.ConsumerConfig) { c.HeadersOnly = false })
 	require.Equal(t, "the republished payload", send(), "payload")
 }
+
+func TestASwitchOnAWorkQueueNeedsTheOldConsumerDeleted(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{Retention: natsgo.WorkQueuePolicy})
+	s.addConsumer("old", s.topic)
+	s.publish("handled")
+
+	old, err := s.js.QueueSubscribeSync(s.topic, "old", natsgo.Bind(s.stream, "old"))
+	require.OK(t, err)
+
+	msg, err := old.NextMsg(require.Patience)
+	require.OK(t, err)
+	require.OK(t, msg.Ack())
+	require.Eventually(t, "the queue is empty", func() bool { return s.state().Msgs == 0 })
+	require.OK(t, old.Unsubscribe())
+
+	_, err = s.newPresetSubscriber(s.url).Subscribe(t.Context(), s.topic)
+	require.ErrorNames(t, err, "workqueue")
+	require.OK(t, s.js.DeleteConsumer(s.stream, "old"))
+
+	v := s.start()
+	s.publish("new")
+	v.handle("new")
+	v.requireNoErrors()
+}

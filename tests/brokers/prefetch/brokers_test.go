@@ -1,12 +1,14 @@
 package prefetch_test
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/lib/pq"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -112,6 +114,33 @@ func TestMessagesInFlightTogetherShareTransactionsAndNoneIsLost(t *testing.T) {
 		if len(transactions) >= len(w.ids) { // the size of batches depends on the speed of the machine
 			t.Errorf("%d messages had %d transactions", len(w.ids), len(transactions))
 		}
+	})
+}
+
+// The settings are those of "Many events at once" in docs/scale.md.
+func TestABatchHandlerOnFiveConnections(t *testing.T) {
+	t.Parallel()
+	on(t, []string{"kafka"}, func(t *testing.T, r *route) {
+		w := newWork(t, inbox.WithBatching(1000))
+		w.db.SetMaxOpenConns(5)
+		w.expect(ids("m", 300)...)
+		r.publish(w.ids...)
+
+		sub, err := r.subscriber(prefetchOf(4000))
+		require.OK(t, err)
+
+		router := message.NewDefaultRouter(nil)
+		router.AddMiddleware(w.inbox.Middleware)
+		router.AddConsumerHandler("billing", r.topic, sub, inbox.Batch(func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
+			insert := "INSERT INTO " + w.db.Table("effects") + " (event) SELECT unnest($1::text[])"
+			_, err := tx.ExecContext(ctx, insert, pq.Array(running.UUIDs(msgs)))
+
+			return err
+		}))
+		w.run(router, sub)
+
+		require.Eventually(t, "all effects", func() bool { return len(w.db.Effects(t)) == len(w.ids) })
+		w.db.RequireOnce(t, w.ids...)
 	})
 }
 

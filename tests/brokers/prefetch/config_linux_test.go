@@ -58,6 +58,14 @@ func TestNATSWithTLSAndPermissions(t *testing.T) {
 	_, err = sub.Subscribe(context.Background(), "secrets")
 	require.ErrorNames(t, err, "nats:", "secrets", "Permissions Violation")
 
+	preset, err := nats.NewDurableSubscriber("tls://"+host, "audit", nats.WithClientConfig(func(o *natsgo.Options) {
+		o.TLSConfig, o.Timeout = secure, time.Minute
+		o.User, o.Password = "admin", "all"
+	}))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, preset.Close()) })
+	require.Await(t, "a message of the preset", messagesOf(t, preset, "secrets")).Ack()
+
 	config.URL = "tls://billing:wrong@" + host
 	_, err = nats.NewSubscriber(config, nil)
 	require.ErrorNames(t, err, "nats:", "Authorization Violation")

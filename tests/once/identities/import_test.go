@@ -88,7 +88,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 	})
 }
 
-// The steps are those of docs/identity.md.
+// The steps are those of docs/renaming.md.
 func TestImportCutOverWithoutDowntime(t *testing.T) {
 	t.Parallel()
 
