@@ -197,3 +197,25 @@ func TestPartitioningAnExistingTable(t *testing.T) {
 		require.Equal(t, "published tables", published, "inbox")
 	})
 }
+
+func TestTheOwnerOfPartitions(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "needs only CREATE on their schema", func(t *testing.T, db *testdb.DB) {
+		role := db.Schema + "_owner"
+		db.Exec(t, "CREATE ROLE "+role+"; GRANT USAGE, CREATE ON SCHEMA "+db.Schema+" TO "+role)
+		t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+role+" CASCADE; DROP ROLE "+role) })
+
+		owner := testdb.Reopen(t, db.Engine, db.DSN+"&role="+role, db.Schema)
+		require.Equal(t, "role", owner.Lines(t, "SELECT current_user"), []string{role})
+
+		s := newStation(t, owner, inbox.WithPartitioning(24*time.Hour), inbox.WithRetention(30*24*time.Hour))
+		partitions := "FROM pg_inherits WHERE inhparent = '" + db.Inbox() + "'::regclass"
+		all := db.Int(t, "SELECT count(*) "+partitions)
+		newest := db.Lines(t, "SELECT max(inhrelid)::regclass::text "+partitions)[0]
+		owner.Exec(t, "DROP TABLE "+newest)
+
+		s.serve(t, s.charge)
+		require.Eventually(t, "the plugin creates it again", func() bool { return db.Int(t, "SELECT count(*) "+partitions) >= all })
+	})
+}
