@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -25,7 +26,7 @@ func TestLongHandlers(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "allowing for the wait in Throttle",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"it must exceed `WithConcurrency` divided by the rate"},
+		quotes:  []string{"the concurrency of all handlers that share the throttle, divided by its rate"},
 		run:     mailBehindAThrottle,
 		problem: "all sent: false",
 		want:    "all sent: true",
@@ -73,9 +74,9 @@ func TestLongHandlers(t *testing.T) {
 	}})
 }
 
-// mailBehindAThrottle has a time limit that covers the wait behind 40 mails.
+// mailBehindAThrottle has a time limit that covers the wait behind 40 mails, so either handler alone would fit.
 func mailBehindAThrottle(t *testing.T, s *shop) string {
-	mails := make([]*message.Message, 64)
+	mails := make([]*message.Message, 38)
 	for i := range mails {
 		mails[i] = newOrder(i)
 	}
@@ -87,12 +88,29 @@ func mailBehindAThrottle(t *testing.T, s *shop) string {
 
 	s.openForSlowHandler()
 	s.middlewares = append(s.middlewares, middleware.NewThrottle(20, time.Second).Middleware)
-	s.addSlowHandler(func(msg *message.Message) error { return msg.Context().Err() },
-		inbox.WithConcurrency(concurrency), inbox.WithHandlerTimeout(2*time.Second), inbox.WithMaxAttempts(1))
-	require.OK(t, s.ib.Pause(t.Context(), "billing")) // builds the backlog, however slow the machine is
+
+	sources := map[string]running.Broker{"billing": s.source, "shipping": running.NewBroker()}
+	for name, source := range sources {
+		stored, err := s.ib.Subscriber(name, source, inbox.WithoutOrder(),
+			inbox.WithConcurrency(concurrency), inbox.WithHandlerTimeout(2*time.Second), inbox.WithMaxAttempts(1))
+		require.OK(t, err)
+		require.OK(t, s.ib.Pause(t.Context(), name)) // builds the backlog, however slow the machine is
+
+		s.router.AddConsumerHandler(name, "orders", stored, func(msg *message.Message) error { return msg.Context().Err() })
+	}
+
 	s.run()
-	s.deliver(mails...)
-	require.OK(t, s.ib.Resume(t.Context(), "billing"))
+
+	for _, source := range sources {
+		for _, mail := range mails {
+			source.Deliver(t, mail.Copy())
+		}
+	}
+
+	for name := range sources {
+		require.OK(t, s.ib.Resume(t.Context(), name))
+	}
+
 	s.awaitNothingUnfinished()
 
 	return fmt.Sprint("all sent: ", len(testdb.Dead(t, s.ib)) == 0)

@@ -88,6 +88,21 @@ func TestOtherModes(t *testing.T) {
 		run:    skipBehindRecordErrors,
 		want:   "7 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:   "keeping the transaction behind a breaker",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"then needs `ib.Middleware` after its breaker"},
+		run: func(_ *testing.T, s *shop) string {
+			staysClosed := gobreaker.Settings{ReadyToTrip: func(gobreaker.Counts) bool { return false }}
+
+			s.openForSlowHandler()
+			s.addSlowHandler(s.troubled(s.charge)).AddMiddleware(middleware.NewCircuitBreaker(staysClosed).Middleware, s.ib.Middleware)
+			s.run()
+			s.storedDay()
+
+			return s.summary()
+		},
+		want: allOnce,
+	}, {
 		name:    "skipping events behind a breaker",
 		page:    "docs/dead-letters.md",
 		quotes:  []string{"let `IsSuccessful` accept `ErrSkip`."},

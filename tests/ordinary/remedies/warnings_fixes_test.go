@@ -23,7 +23,7 @@ func TestFixesInWarnings(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "early-unlock",
 		page:    "docs/warnings.md",
-		quotes:  []string{"an UPDATE that changes a row"},
+		quotes:  []string{"an update that changes a row"},
 		engines: []testdb.Engine{testdb.MySQL, testdb.PQ}, // SQLite has no locks to release
 		run:     depositAfterReadingAndLocking,
 		problem: "balance [4], serializable: true",
