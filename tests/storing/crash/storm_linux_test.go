@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,7 +22,13 @@ import (
 func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 	t.Parallel()
 
+	// A storm fills two processors. Beside two storms, the tests of other packages run out of patience.
+	var oneAtATime sync.Mutex
+
 	forEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, func(t *testing.T, engine testdb.Engine) {
+		oneAtATime.Lock()
+		t.Cleanup(oneAtATime.Unlock)
+
 		const (
 			workers = 4
 			lease   = 2 * time.Second
