@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -65,8 +66,11 @@ func TestReleasingABlockedKey(t *testing.T) {
 	waitForText(ctx, t, "Blocked ordering keys")
 	id := ask(ctx, t, chromedp.Text("tbody a.id"))
 
+	// The example chooses the customer, whose address is the key.
+	key := regexp.MustCompile(`\S+@\S+`).FindString(ask(ctx, t, chromedp.Text("tbody tr")))
+
 	do(ctx, t, chromedp.Click("tbody a.id"))
-	waitForText(ctx, t, "This dead letter blocks its ordering key", "@example", "behind it")
+	waitForText(ctx, t, "This dead letter blocks its ordering key "+key+",", "behind it")
 	do(ctx, t, chromedp.Click(`details:has([action=discard]) summary`), chromedp.SendKeys("details[open] [name=reason]", "Refunded by hand"+kb.Enter))
 	waitForText(ctx, t, "1 event discarded.", "given up, not handled", "by demo user", "Refunded by hand")
 
