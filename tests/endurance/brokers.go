@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -18,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 func (spec serviceSpec) subscriber(consumer string, log watermill.LoggerAdapter) (message.Subscriber, error) {
@@ -25,7 +25,7 @@ func (spec serviceSpec) subscriber(consumer string, log watermill.LoggerAdapter)
 	case "kafka":
 		config := kafkaConfig(spec.BrokerAddr)
 		config.OverwriteSaramaConfig.Net.Proxy.Enable = true // or it would go by the address that the broker tells
-		config.OverwriteSaramaConfig.Net.Proxy.Dialer = always(spec.BrokerAddr)
+		config.OverwriteSaramaConfig.Net.Proxy.Dialer = wire.Dialer(spec.BrokerAddr)
 		config.ConsumerGroup = consumer
 
 		return kafka.NewSubscriber(config, log)
@@ -38,12 +38,6 @@ func (spec serviceSpec) subscriber(consumer string, log watermill.LoggerAdapter)
 		return amqp.NewSubscriber(rabbitMQConfig(spec.BrokerAddr, consumer), log)
 	}
 }
-
-// always is a dialer that leads to one address.
-type always string
-
-// Dial implements the dialer of golang.org/x/net/proxy.
-func (a always) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, string(a)) }
 
 func kafkaConfig(addr string) wmkafka.SubscriberConfig {
 	config := wmkafka.DefaultSaramaSubscriberConfig()

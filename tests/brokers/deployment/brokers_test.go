@@ -1,14 +1,13 @@
 package deployment
 
 import (
-	"net"
-
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 // brokers has the names of the servers. This file is the only code that depends on them.
@@ -55,10 +54,5 @@ func ifKeyed[Option any](r route, key Option) []Option {
 
 // dialOnlyURL keeps a Kafka client on the trial's wire. Otherwise it would connect to the address that the broker advertises.
 func (r route) dialOnlyURL(config *sarama.Config) {
-	config.Net.Proxy.Enable, config.Net.Proxy.Dialer = true, fixedDialer(r.URL)
+	config.Net.Proxy.Enable, config.Net.Proxy.Dialer = true, wire.Dialer(r.URL)
 }
-
-// fixedDialer connects to one address.
-type fixedDialer string
-
-func (d fixedDialer) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, string(d)) }

@@ -3,7 +3,6 @@ package prefetch_test
 import (
 	"context"
 	"crypto/tls"
-	"net"
 	"net/url"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 func TestTheTLSOfTheConfigurationIsUsed(t *testing.T) {
@@ -68,15 +68,10 @@ func (r *route) secureSubscriber(g *gate, secure *tls.Config) (message.Subscribe
 	config.OverwriteSaramaConfig.Net.TLS.Enable = true
 	config.OverwriteSaramaConfig.Net.TLS.Config = secure
 	config.OverwriteSaramaConfig.Net.Proxy.Enable = true // because the broker tells clients its own address
-	config.OverwriteSaramaConfig.Net.Proxy.Dialer = dialer(g.addr())
+	config.OverwriteSaramaConfig.Net.Proxy.Dialer = wire.Dialer(g.addr())
 
 	return kafka.NewSubscriber(config, nil)
 }
-
-// dialer always connects to its own address.
-type dialer string
-
-func (d dialer) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, string(d)) }
 
 func TestNackResendSleepKeepsItsMeaning(t *testing.T) {
 	t.Parallel()

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 // gate is a proxy between a client and a server. It can be closed.
@@ -175,19 +176,19 @@ func (g *gate) set(shut bool) {
 
 // way leads to a gate until the gate's host has vanished. From then on, an attempt to connect lasts until it is over.
 type way struct {
-	dialer
+	wire.Dialer
 	vanished atomic.Bool
 	attempts chan struct{}
 	over     chan struct{}
 }
 
 func newWay(to *gate) *way {
-	return &way{dialer: dialer(to.addr()), attempts: make(chan struct{}, 1), over: make(chan struct{})}
+	return &way{Dialer: wire.Dialer(to.addr()), attempts: make(chan struct{}, 1), over: make(chan struct{})}
 }
 
 func (w *way) Dial(network, addr string) (net.Conn, error) {
 	if !w.vanished.Load() {
-		return w.dialer.Dial(network, addr)
+		return w.Dialer.Dial(network, addr)
 	}
 
 	select {

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 // withLongGrace gives handlers more time in a rebalance than a test waits.
@@ -125,7 +126,7 @@ func TestAKafkaOutageLogsAFewErrors(t *testing.T) {
 	g := newGate(t, tp.brokers[0])
 	config := tp.config()
 	client := config.OverwriteSaramaConfig
-	client.Net.Proxy.Enable, client.Net.Proxy.Dialer = true, dialer(g.addr())
+	client.Net.Proxy.Enable, client.Net.Proxy.Dialer = true, wire.Dialer(g.addr())
 	client.Metadata.Retry.Backoff, client.Consumer.Retry.Backoff = 10*time.Millisecond, 10*time.Millisecond
 	client.Consumer.Group.Rebalance.Retry.Backoff = 10 * time.Millisecond
 	client.Consumer.Group.Rebalance.Timeout = 2 * time.Second // the group waits so long for the disconnected member

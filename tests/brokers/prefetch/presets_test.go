@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 type initializingSubscriber interface {
@@ -82,7 +83,7 @@ func onEachPreset(t *testing.T, test func(t *testing.T, p *preset, g *gate)) {
 			}
 
 			g := newGate(t, server)
-			test(t, newPreset(t, broker, dialer(g.addr())), g)
+			test(t, newPreset(t, broker, wire.Dialer(g.addr())), g)
 		})
 	}
 }
