@@ -43,12 +43,14 @@ func (s scenario) engines(number int) []testdb.Engine {
 		return testdb.All
 	}
 
-	postgres := []testdb.Engine{testdb.PGX, testdb.PQ}[number%2]
+	engines := testdb.Dialects(number)
 	if s.anyEngine && running.SamplesEngines() {
-		return []testdb.Engine{postgres, []testdb.Engine{testdb.MySQL, testdb.SQLite}[number%2]}
+		omitted := []testdb.Engine{testdb.SQLite, testdb.MySQL}[number%2]
+
+		return slices.DeleteFunc(engines, func(e testdb.Engine) bool { return e == omitted })
 	}
 
-	return []testdb.Engine{postgres, testdb.SQLite, testdb.MySQL}
+	return engines
 }
 
 func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
