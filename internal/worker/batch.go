@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 )
 
 // Limits of one transaction that stores messages. Further messages wait for the next transaction.
@@ -28,7 +30,7 @@ func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 		return nil
 	}
 
-	bytes := sizeOf(batch[0])
+	bytes := wire.Size(batch[0])
 	over := time.After(p.wait)
 
 	for len(batch) < maxBatch && bytes < maxBatchBytes {
@@ -44,7 +46,7 @@ func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 			}
 
 			batch = append(batch, msg)
-			bytes += sizeOf(msg)
+			bytes += wire.Size(msg)
 		case <-over:
 			p.size = 0 // take only the messages that have arrived
 		}
@@ -66,14 +68,4 @@ func (p pace) after(size int, took time.Duration) pace {
 	const share, longest = 8, time.Millisecond
 
 	return pace{size: max(size, p.size*7/8), wait: min(took/share, longest)}
-}
-
-// sizeOf returns the size of the payload and the metadata.
-func sizeOf(msg *message.Message) int {
-	size := len(msg.Payload)
-	for key, value := range msg.Metadata {
-		size += len(key) + len(value)
-	}
-
-	return size
 }

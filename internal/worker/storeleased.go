@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -161,7 +162,7 @@ func (d *delivery) adoptLease(lease queue.Lease, start time.Time) attempt.Claim 
 
 	d.extendLease(start)
 
-	if ordered || sizeOf(d.arrived) > maxQueuedSize { // see completeInTurn
+	if ordered || wire.Size(d.arrived) > maxQueuedSize { // see completeInTurn
 		d.forgotten = make(chan struct{})
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -27,7 +28,7 @@ type sizeLimit struct {
 
 // check returns an [oversizeError] if a message cannot be stored.
 func (l sizeLimit) check(msg *message.Message) error {
-	size := sizeOf(msg)
+	size := wire.Size(msg)
 	most := MaxStoredBytes
 	reason := ""
 	if l.bytes > 0 && l.bytes < most {
@@ -83,7 +84,7 @@ func (s *subscription) noteUnstorable(arrived *message.Message, cause error) tim
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy())
 	ev.Time = time.Time{} // times cannot be compared with ==, as a map key needs
 
-	earlier := s.unstorable.count(unstorableID{ev, sizeOf(arrived)})
+	earlier := s.unstorable.count(unstorableID{ev, wire.Size(arrived)})
 	isOversize := errors.As(cause, new(oversizeError))
 	if isOversize || earlier > 0 {
 		s.host.Activity.Of(s.consumer).NoteStuck(ev.ID, cause)

@@ -118,3 +118,13 @@ func (d *decoder) payload() message.Payload {
 }
 
 func (d *decoder) text() string { return string(d.take(d.number())) }
+
+// Size returns the bytes of a message's payload and metadata.
+func Size(msg *message.Message) int {
+	size := len(msg.Payload)
+	for key, value := range msg.Metadata {
+		size += len(key) + len(value)
+	}
+
+	return size
+}

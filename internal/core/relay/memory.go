@@ -117,14 +117,7 @@ func (p *progress) size() int {
 
 // size returns the bytes of the delivered message and its outputs.
 func (d Delivery) size() (bytes int) {
-	add := func(msg *message.Message) {
-		bytes += len(msg.Payload)
-		for key, value := range msg.Metadata {
-			bytes += len(key) + len(value)
-		}
-	}
-
-	eachMessage(d.Outputs, add)
+	eachMessage(d.Outputs, func(msg *message.Message) { bytes += wire.Size(msg) })
 
 	if d.Message != nil {
 		bytes += len(d.Message.Payload)
