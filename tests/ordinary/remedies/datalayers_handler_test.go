@@ -31,6 +31,20 @@ func TestDataLayersInAHandler(t *testing.T) {
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
 	}, {
+		name:    "closing rows before using the transaction",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"Do not use it while rows"},
+		run:     layersOpenRows,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "ending a savepoint before using the transaction",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"or a transaction of `ib.DB()` are open."},
+		run:     layersOpenSavepoint,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
 		name: "restoring the role",
 		page: "docs/data-layers.md",
 		quotes: []string{
@@ -53,7 +67,6 @@ func TestDataLayersInAHandler(t *testing.T) {
 		page: "docs/data-layers.md",
 		quotes: []string{
 			"Start background work in `AfterCommit`, with the context that it passes.",
-			"Calls fn after the commit",
 		},
 		run:     layersBackground,
 		problem: "0 effects, 0 repeated, 0 poisoned",
@@ -124,6 +137,52 @@ func layersOptionalWrite(_ *testing.T, s *shop) string {
 		}
 
 		return s.pool.WriteEffect(ctx, tx, order)
+	})
+}
+
+func layersOpenRows(_ *testing.T, s *shop) string {
+	if s.db.Engine == testdb.MySQL {
+		s.expected = []string{"serializable-handler"} // the inbox cannot see what follows the read on the sql.Tx
+	}
+
+	return writeOnTxBeside(s, func(ctx context.Context) (func() error, error) {
+		rows, err := s.repo.QueryContext(ctx, "SELECT 1 UNION ALL SELECT 2")
+		if err != nil {
+			return nil, err
+		}
+
+		return rows.Close, rows.Err()
+	})
+}
+
+func layersOpenSavepoint(_ *testing.T, s *shop) string {
+	return writeOnTxBeside(s, func(ctx context.Context) (func() error, error) {
+		draft, err := s.repo.BeginTx(ctx, nil)
+		if err != nil {
+			return nil, err
+		}
+
+		return draft.Rollback, s.pool.WriteEffect(ctx, draft, "draft")
+	})
+}
+
+// writeOnTxBeside opens something on ib.DB, and writes on the transaction itself. The advice calls end first.
+func writeOnTxBeside(s *shop, open func(context.Context) (end func() error, err error)) string {
+	s.open()
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		tx, _ := inbox.TxFromContext(ctx)
+
+		end, err := open(ctx)
+		if err != nil {
+			return err
+		}
+
+		if s.follows {
+			return errors.Join(end(), s.pool.WriteEffect(ctx, tx, order))
+		}
+
+		return errors.Join(s.pool.WriteEffect(ctx, tx, order), end())
 	})
 }
 

@@ -71,8 +71,7 @@ func TestDataLayers(t *testing.T) {
 		name: "recording failed attempts",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"write it on the pool in a middleware between `Retry` and `ib.Middleware`, after the handler has" +
-				" returned",
+			"It fails if it needs a lock that the handler holds",
 		},
 		engines: []testdb.Engine{testdb.SQLite, testdb.PQ, testdb.MySQL},
 		run:     layersAudit,

@@ -86,7 +86,6 @@ func TestDeadLetters(t *testing.T) {
 		name: "requeueing after the last attempt",
 		page: "docs/dead-letters.md",
 		quotes: []string{
-			"The attempt counts, and the next attempt follows after the backoff.",
 			"If the cause is fixed, requeue the event",
 			"`WithPoisonQueue` publishes such a copy of each dead letter",
 		},

@@ -52,6 +52,13 @@ func TestGettingStartedChanges(t *testing.T) {
 		problem: "0 saved, 0 published",
 		want:    "8 saved, 8 published",
 	}, {
+		name:    "counting after the commit under Subscriber",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"A handler of `ib.Subscriber` must do this inside its transaction, `InTx`."},
+		run:     guideCounterUnderSubscriber,
+		problem: "0 counted after the write, counted early: true",
+		want:    "8 counted after the write, counted early: false",
+	}, {
 		name:    "recording a failure once",
 		page:    "docs/getting-started.md",
 		quotes:  []string{"Record only your handler's own errors"},

@@ -3,10 +3,12 @@ package remedies_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -46,6 +48,49 @@ func guideFailureRecord(wrongPosition int) func(*testing.T, *shop) string {
 
 		return fmt.Sprintf("%d saved, %d published", s.db.Count(t, "effects"), len(s.broker.messages("failures")))
 	}
+}
+
+func guideCounterUnderSubscriber(_ *testing.T, s *shop) string {
+	var committed, uncommitted atomic.Int64
+
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		var succeeded atomic.Bool
+
+		count := func(context.Context) {
+			if succeeded.Load() {
+				committed.Add(1)
+			} else {
+				uncommitted.Add(1)
+			}
+		}
+
+		countAfterCommit := func() {
+			if !inbox.AfterCommit(msg.Context(), count) {
+				count(msg.Context())
+			}
+		}
+
+		if !s.follows {
+			countAfterCommit()
+		}
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error {
+			if s.follows {
+				countAfterCommit()
+			}
+
+			err := errors.Join(s.charge(msg), s.failOnce(msg))
+			succeeded.Store(err == nil)
+
+			return err
+		})
+	})
+	stop := s.run()
+	s.storedDay()
+	stop() // waits for the handlers, which count after their commit
+
+	return fmt.Sprintf("%d counted after the write, counted early: %t", committed.Load(), uncommitted.Load() > 0)
 }
 
 func guideFilledCache(_ *testing.T, s *shop) string {

@@ -178,7 +178,16 @@ func startSQLOutbox(t *testing.T, s *shop) sqlOutbox {
 		}
 	}
 
-	relay, err := o.newForwarder(s.pool.DB, s.broker)
+	startForwarder(t, o, s.pool.DB, s.broker)
+
+	return o
+}
+
+// startForwarder runs the outbox's forwarder until the test ends.
+func startForwarder(t *testing.T, o sqlOutbox, pool *sql.DB, broker message.Publisher) {
+	t.Helper()
+
+	relay, err := o.newForwarder(pool, broker)
 	require.OK(t, err)
 
 	ended := make(chan error, 1)
@@ -186,8 +195,6 @@ func startSQLOutbox(t *testing.T, s *shop) sqlOutbox {
 
 	t.Cleanup(func() { require.OK(t, require.Await(t, "the forwarder's end", ended)) })
 	require.Await(t, "the forwarder's start", relay.Running())
-
-	return o
 }
 
 func publishFromWebRequests(t *testing.T, s *shop) string {

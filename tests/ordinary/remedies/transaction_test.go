@@ -39,8 +39,8 @@ func TestTheHandlersTransaction(t *testing.T) {
 		want:    "16 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "leaving the ack to the router",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"**Do not call `msg.Ack()`.**"},
+		page:    "docs/getting-started.md",
+		quotes:  []string{"**Remove `msg.Ack()` from your handlers**"},
 		run:     ackInTheHandler,
 		problem: "all charged: false",
 		want:    "all charged: true",
