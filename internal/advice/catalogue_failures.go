@@ -9,8 +9,9 @@ var (
 		"Inbox stored a message as a dead letter, which blocks its ordering key",
 		"requeue or discard it")
 	LostAfterAck = failure("lost-after-ack",
-		"Inbox lost an event, because its handler acked the message and then failed",
-		"leave the ack to the router, and publish the event again")
+		"Inbox may have lost an event, because its handler acked the message and then failed",
+		"leave the ack to the router, and publish the event again with the same id, "+
+			"from the poison queue if that has a copy")
 	LostAfterCommit = failure("lost-after-commit",
 		"Inbox has lost the rest of an event, because its handler committed the transaction and then failed",
 		"complete the event by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler")

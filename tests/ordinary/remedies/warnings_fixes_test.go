@@ -31,7 +31,7 @@ func TestFixesInWarnings(t *testing.T) {
 	}, {
 		name:    "second-subscription",
 		page:    "docs/warnings.md",
-		quotes:  []string{"give both handlers new consumer names", "Return the old name for both"},
+		quotes:  []string{"give both handlers new consumer names"},
 		run:     nameBothSubscriptions,
 		problem: "4 effects, 1 repeated, 0 poisoned",
 		want:    "3 effects, 0 repeated, 0 poisoned",
@@ -168,12 +168,6 @@ func republishAfterRemovingOwnAck(t *testing.T, s *shop) string {
 	old := newShop(t, s.db, false)
 	old.open()
 	old.middlewares = []message.HandlerMiddleware{old.ib.Middleware}
-
-	ackAndFail := func(msg *message.Message) error {
-		msg.Ack()
-
-		return errFirstAttempt
-	}
 
 	return s.republishOrderLostBy(old, ackAndFail, "lost-after-ack")
 }

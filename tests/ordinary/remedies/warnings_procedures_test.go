@@ -35,7 +35,7 @@ func TestProceduresInWarnings(t *testing.T) {
 	}, {
 		name:   "lost-after-ack under Subscriber",
 		page:   "docs/warnings.md",
-		quotes: []string{"if it is on record"},
+		quotes: []string{"The inbox skips events on record"},
 		run:    forgetAnOrderThatItsHandlerAcked,
 		want:   "1 effects, 0 repeated, 0 poisoned",
 	}, {
@@ -46,8 +46,8 @@ func TestProceduresInWarnings(t *testing.T) {
 		want:   "2 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "unlinked-collision",
-		page:    "docs/warnings.md",
-		quotes:  []string{"After `unlinked-collision`, an erasure needs"},
+		page:    "docs/operations.md",
+		quotes:  []string{"Search again afterwards"},
 		run:     eraseAnUnlinkedCollisionLetter,
 		problem: "1 dead letters",
 		want:    "0 dead letters",

@@ -29,14 +29,14 @@ func TestRecoveryAfterWarnings(t *testing.T) {
 	}, {
 		name:    "timeout-outside",
 		page:    "docs/warnings.md",
-		quotes:  []string{"add Timeout after ib.Middleware", "Then republish the poisoned events."},
+		quotes:  []string{"add Timeout after ib.Middleware", "republish dropped or poisoned events"},
 		run:     republishAfterMovingTimeout,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "shared-output-ids",
 		page:    "docs/warnings.md",
-		quotes:  []string{"Republish a message with a new id only if every consumer has skipped it"},
+		quotes:  []string{"Republish a different event with a new id only if every consumer has skipped it"},
 		run:     republishSkippedOutput,
 		problem: "1 effects, 0 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",

@@ -91,12 +91,10 @@ func skipOneStep(t *testing.T, s *shop) string {
 	})
 }
 
+// skipStored runs the case's middlewares behind the README's PoisonQueue and Retry.
 func skipStored(t *testing.T, s *shop, h message.NoPublishHandlerFunc) string {
-	stored, err := s.ib.Subscriber("billing", s.source)
-	require.OK(t, err)
-
-	s.router.AddConsumerHandler("billing", "orders", stored, h)
-	s.run()
+	s.middlewares = append([]message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.retry}, s.middlewares...)
+	s.startStoredBilling(s.troubled(h))
 
 	return skipSummary(t, s)
 }
@@ -104,6 +102,7 @@ func skipStored(t *testing.T, s *shop, h message.NoPublishHandlerFunc) string {
 func skipSummary(t *testing.T, s *shop) string {
 	s.deliver(newOrder(0), newOrder(1), newOrder(2))
 	s.db.AwaitEmptyQueue(t)
+	require.Equal(t, "poisoned messages", s.broker.distinct("poison"), 0)
 
 	return fmt.Sprintf("%d effects, %d warnings", len(s.db.Effects(t)), len(s.log.Warnings("RecordErrors inside")))
 }

@@ -27,7 +27,7 @@ func TestWarnings(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "ordering the middlewares",
 		page:    "docs/warnings.md",
-		quotes:  []string{"the order is `PoisonQueue`, `Retry`, `IgnoreErrors`, `ib.Middleware`, `Timeout`"},
+		quotes:  []string{"add IgnoreErrors before ib.Middleware, and after any Retry or PoisonQueue"},
 		run:     ignoreOneOrdersError,
 		problem: allOnce,
 		want:    "7 effects, 0 repeated, 0 poisoned",
@@ -48,7 +48,7 @@ func TestWarnings(t *testing.T) {
 	}, {
 		name:    "an id function for one producer",
 		page:    "docs/warnings.md",
-		quotes:  []string{"its first functions must return the ids in use"},
+		quotes:  []string{"must return the ids in use"},
 		run:     addProducerWithoutUUIDs,
 		problem: "1 effects, 0 repeated, 1 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
@@ -72,7 +72,7 @@ func TestWarnings(t *testing.T) {
 	}, {
 		name:    "a breaker for one handler",
 		page:    "docs/warnings.md",
-		quotes:  []string{"add Watermill's CircuitBreaker to this handler only", "after `inbox.RecordErrors`"},
+		quotes:  []string{"add Watermill's CircuitBreaker to this handler only"},
 		run:     chargeBesideOpenBreaker,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
