@@ -9,7 +9,7 @@ var (
 		"Inbox stored a message as a dead letter, which blocks its ordering key",
 		"requeue or discard it")
 	LostAfterAck = failure("lost-after-ack",
-		"Inbox may have lost an event, because its handler acked the message and then failed",
+		"Inbox lost an event, because its handler acked the message and then failed",
 		"leave the ack to the router, and publish the event again with the same id, "+
 			"from the poison queue if that has a copy")
 	LostAfterCommit = failure("lost-after-commit",
