@@ -27,7 +27,6 @@ var referenceTables = []string{
 	"| Module | Adds |",
 	"| Page | Topic |",
 	"| The handler's message | Its context is cancelled |",
-	"| The handler writes | Its writes happen | A transaction is open |",
 	"| Library | Set-up |", // the tests of _examples/datalayers run these libraries
 }
 

@@ -4,8 +4,6 @@ package docs
 import (
 	"context"
 	"database/sql"
-	"errors"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -54,18 +52,3 @@ type mailService struct{}
 func (mailService) Send(_ context.Context, orderID, key string) error { return nil }
 
 var mail mailService
-
-type paymentService struct{}
-
-// Charge takes an idempotency key.
-func (paymentService) Charge(_ context.Context, orderID, key string) ([]byte, error) { return nil, nil }
-
-var payments paymentService
-
-// tooManyRequests is a response 429.
-type tooManyRequests struct {
-	error
-	RetryAfter time.Duration
-}
-
-var errNoSuchCard = errors.New("no such card")
