@@ -42,3 +42,21 @@ func TestAGeneratedDeliverSubjectRestoresTheOrder(t *testing.T) {
 	active.requireNoErrors()
 	standby.requireNoErrors()
 }
+
+// The test follows docs/legacy.md, for a version that has overwritten the user's deliver subject.
+func TestARestoredDeliverSubjectIsKept(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	s.addConsumer(s.presetConsumer(), s.topic)
+
+	chosen := s.consumer(s.presetConsumer()).Config.DeliverSubject
+	s.editConsumer(func(c *natsgo.ConsumerConfig) { c.DeliverSubject = natsgo.NewInbox() })
+	s.publish("first", "second")
+	s.editConsumer(func(c *natsgo.ConsumerConfig) { c.DeliverSubject = chosen })
+
+	single := s.start(nats.WithOrderingKey(func(*message.Message) string { return "all" }))
+	single.handle("first", "second")
+	require.Equal(t, "the deliver subject", s.consumer(s.presetConsumer()).Config.DeliverSubject, chosen)
+}

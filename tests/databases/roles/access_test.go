@@ -79,6 +79,39 @@ func TestHostedAPIRoles(t *testing.T) {
 	})
 }
 
+// This test follows "From earlier versions" in docs/legacy.md.
+func TestTheGrantsOfVersion1(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "are revoked by the doctor's SQL, and the service works", func(t *testing.T, db *testdb.DB) {
+		grantLikeAHost(t, db)
+
+		versions, err := inbox.SchemaVersions(inbox.Postgres, inbox.WithRowLevelSecurity(), inbox.WithTable(db.Inbox()))
+		require.OK(t, err)
+		db.Exec(t, strings.Join(versions[0].Statements, ";\n"))
+		db.Exec(t, "CREATE POLICY support ON "+db.Table("inbox")+" TO authenticated USING (true)")
+
+		service, _ := newRole(t, db, scriptsIn(t, securityPage)[0])
+
+		const mayRead = "SELECT has_table_privilege('authenticated', $1, 'SELECT')::int"
+
+		require.Equal(t, "the privilege after the migration", db.Int(t, mayRead, db.Table("inbox")), 1)
+
+		findings, err := db.New(t).Check(t.Context())
+		require.OK(t, err)
+
+		for _, finding := range findings {
+			if finding.Name == "row-level-security" {
+				_, statements, _ := strings.Cut(finding.Fix, "as their owner: ")
+				db.Exec(t, statements)
+			}
+		}
+
+		require.Equal(t, "the privilege after the doctor's SQL", db.Int(t, mayRead, db.Table("inbox")), 0)
+		consume(t, service, service.New(t))
+	})
+}
+
 // dumpAsReader runs pg_dump as a role that may read everything and owns nothing. Because pg_dump refuses newer servers, the
 // ledger of such a server is read with the setting that pg_dump uses.
 func dumpAsReader(t *testing.T, db *testdb.DB) (string, error) {

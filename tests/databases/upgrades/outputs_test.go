@@ -182,6 +182,25 @@ func TestVersion8BesideTheCurrentVersion(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "returned again", running.UUIDs(returned), []string{"old receipt of e4"})
 	})
+
+	testdb.ForEach(t, publishingEngines, "a rollback loses nothing once no message is unpublished", func(t *testing.T, db *testdb.DB) {
+		old, ib := startVersion8(t, db)
+		require.OK(t, ib.Migrate(t.Context()))
+
+		invoicing := fixture.NewInvoicing(t, ib)
+		invoicing.LeaveUnsent(t, "e1")
+		require.Equal(t, "unpublished", len(db.WaitingOutputs(t)), 1)
+
+		invoicing.Down.Store(false)
+		stop := fixture.StartUpkeep(t, ib)
+		require.Eventually(t, "the outputs are deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
+		stop()
+		require.Equal(t, "unpublished after the stop", len(db.WaitingOutputs(t)), 0)
+
+		require.Equal(t, "the current process's messages", invoicing.Sent(), []string{"invoice of e1"})
+		require.Equal(t, "the released process's messages for a duplicate", old.Ask(t, "send e1"), "")
+		require.Equal(t, "the released process's messages", old.Ask(t, "send e2"), "old invoice of e2")
+	})
 }
 
 func TestMessagesThatTheLastReleaseHasLeftWaiting(t *testing.T) {
@@ -252,14 +271,8 @@ func TestMigration9(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "locks nothing after the preparation in the manual", func(t *testing.T, db *testdb.DB) {
 		_, ib := startVersion8(t, db)
 
-		manual, err := os.ReadFile("../../../docs/legacy.md")
-		require.OK(t, err)
-
-		_, script, _ := strings.Cut(string(manual), "```sql\n")
-		script, _, _ = strings.Cut(script, ";\n```")
-
 		// A concurrent build would wait for the transactions of all other tests.
-		script = strings.NewReplacer("inbox_outputs", db.Table("inbox_outputs"), "CONCURRENTLY", "").Replace(script)
+		script := strings.NewReplacer("inbox_outputs", db.Table("inbox_outputs"), "CONCURRENTLY", "").Replace(preparation(t))
 
 		// The script must give up behind a long transaction, because all handlers queue behind its lock request.
 		long := lockLikeADump(t, db, "inbox_outputs")
@@ -285,4 +298,39 @@ func TestMigration9(t *testing.T) {
 		require.OK(t, ib.Ready(t.Context()))
 		requireCurrentSchema(t, db)
 	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "accepts an index that was built concurrently", func(t *testing.T, shared *testdb.DB) {
+		shared.Exec(t, "CREATE DATABASE "+shared.Schema) // where the build waits for no other test
+		t.Cleanup(func() { shared.Exec(t, "DROP DATABASE "+shared.Schema) })
+
+		db := testdb.OpenOn(t, shared.Engine, strings.Replace(shared.DSN, "/postgres?", "/"+shared.Schema+"?", 1))
+		old, ib := startVersion8(t, db)
+
+		conn, err := db.Conn(t.Context())
+		require.OK(t, err)
+
+		steps := []string{"SET search_path = " + db.Schema, preparation(t), "DROP INDEX CONCURRENTLY IF EXISTS inbox_waiting", preparation(t)}
+		for statement := range strings.SplitSeq(strings.Join(steps, ";"), ";") {
+			_, err := conn.ExecContext(t.Context(), statement)
+			require.OK(t, err)
+		}
+
+		require.OK(t, conn.Close())
+		require.Equal(t, "sent", old.Ask(t, "send e1"), "old invoice of e1")
+		require.OK(t, ib.Migrate(t.Context()))
+		require.OK(t, ib.Ready(t.Context()))
+	})
+}
+
+// preparation returns the manual's script for large tables.
+func preparation(t *testing.T) string {
+	t.Helper()
+
+	manual, err := os.ReadFile("../../../docs/legacy.md")
+	require.OK(t, err)
+
+	_, script, _ := strings.Cut(string(manual), "```sql\n")
+	script, _, _ = strings.Cut(script, ";\n```")
+
+	return script
 }

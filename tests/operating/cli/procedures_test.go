@@ -77,6 +77,9 @@ func TestRemovingTheInbox(t *testing.T) {
 
 		s.run(t, done, "requeue", keyOf("dead"))
 		s.run(t, done, "discard", keyOf("unwanted"))
+
+		listed, _ := s.run(t, done, "stale", "--older-than", "0s")
+		requireHas(t, listed, keyOf("delayed"))
 		s.run(t, done, "retry", keyOf("delayed"))
 		invoicing.Down.Store(false)
 
@@ -90,6 +93,15 @@ func TestRemovingTheInbox(t *testing.T) {
 
 		db.RequireOnce(t, "dead", "delayed")
 		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
+
+		broker = running.NewBroker()
+		withoutInbox := running.NewRouter(t)
+		withoutInbox.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
+			return db.WriteEffect(msg.Context(), db.DB, msg.UUID)
+		})
+		running.Run(t, withoutInbox)
+		broker.DeliverIDs(t, "new", "dead")
+		require.Equal(t, "effects after a redelivery", db.Effects(t), map[string]int{"dead": 2, "delayed": 1, "new": 1})
 	})
 }
 

@@ -152,37 +152,61 @@ func TestResolvingABlockingDeadLetter(t *testing.T) {
 	}
 }
 
+// refusingBroker turns failures into refusals, because only a refusal can make a committed event a dead letter.
+type refusingBroker struct{ message.Publisher }
+
+func (b refusingBroker) Publish(topic string, messages ...*message.Message) error {
+	if b.Publisher.Publish(topic, messages...) != nil {
+		return errors.New("message too large")
+	}
+
+	return nil
+}
+
 func TestRetryingAnEventWithUnpublishedMessages(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, pgxAndSQLite, "publishes them before the backoff ends", func(t *testing.T, db *testdb.DB) {
-		db.SetTiming(t, reactSoon)
+	for state, c := range map[string]struct {
+		refuses bool
+		counts  string
+	}{
+		"waiting": {false, "billing 0 0 1 0"},
+		"dead":    {true, "billing 0 0 0 1"},
+	} {
+		testdb.ForEach(t, pgxAndSQLite, "publishes them if it is "+state, func(t *testing.T, db *testdb.DB) {
+			db.SetTiming(t, reactSoon)
 
-		s := newStation(t, db)
-		invoices := &fixture.Invoicing{}
-		invoices.Down.Store(true)
+			s := newStation(t, db)
+			invoices := &fixture.Invoicing{}
+			invoices.Down.Store(true)
 
-		publisher, err := s.ib.Publisher("events", invoices)
-		require.OK(t, err)
+			var target message.Publisher = invoices
+			if c.refuses {
+				target = refusingBroker{invoices}
+			}
 
-		broker, _ := s.serve(t, func(msg *message.Message) error {
-			invoice := message.NewMessageWithContext(msg.Context(), "invoice", nil)
+			publisher, err := s.ib.Publisher("events", target)
+			require.OK(t, err)
 
-			return errors.Join(s.charge(msg), publisher.Publish("invoices", invoice))
-		}, inbox.WithBackoff(time.Hour, time.Hour))
+			broker, _ := s.serve(t, func(msg *message.Message) error {
+				invoice := message.NewMessageWithContext(msg.Context(), "invoice", nil)
 
-		stored := message.NewMessage("e1", nil) // the delay makes the inbox store it
-		delay.Message(stored, delay.For(time.Hour))
-		broker.Deliver(t, stored)
-		s.run(t, done, "retry", keyOf("e1"))
-		s.awaitStatus(t, "1h", done, "billing 0 0 1 0", "wait to be published")
+				return errors.Join(s.charge(msg), publisher.Publish("invoices", invoice))
+			}, inbox.WithBackoff(time.Hour, time.Hour), inbox.WithMaxAttempts(1))
 
-		invoices.Down.Store(false)
-		s.run(t, done, "retry", keyOf("e1"))
-		db.AwaitEmptyQueue(t)
-		require.Equal(t, "sent", invoices.Sent(), []string{"invoice"})
-		db.RequireOnce(t, "e1")
-	})
+			stored := message.NewMessage("e1", nil) // the delay makes the inbox store it
+			delay.Message(stored, delay.For(time.Hour))
+			broker.Deliver(t, stored)
+			s.run(t, done, "retry", keyOf("e1"))
+			s.awaitStatus(t, "1h", done, c.counts, "wait to be published")
+
+			invoices.Down.Store(false)
+			s.run(t, done, "retry", keyOf("e1"))
+			db.AwaitEmptyQueue(t)
+			require.Equal(t, "sent", invoices.Sent(), []string{"invoice"})
+			db.RequireOnce(t, "e1")
+		})
+	}
 }
 
 func TestRepublishingACollision(t *testing.T) {
