@@ -169,10 +169,18 @@ func TestKafkaPresetLogsRecordsThatWereDeletedUnread(t *testing.T) {
 	tp.publish(1, "c")
 	require.OK(t, tp.admin.DeleteRecords(tp.name, map[int32]int64{0: 2, 1: 1}))
 
-	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "kept")
+	messages := subscribe(t, tp.subscriber(), tp.name)
+	requireNext(t, messages, "kept")
 	tp.log.await(t, "ERROR", "retention", "kafka_partition:0", "skipped_offsets:2")
 	tp.log.await(t, "ERROR", "retention", "kafka_partition:1", "skipped_offsets:1")
 	tp.awaitCommitted(1, 1) // so that the next start logs nothing
+
+	tp.configure("retention.ms", "-1")
+	tp.publish(0, "a", "b")
+	requireNext(t, messages, "a")
+	requireNext(t, messages, "b")
+	tp.publish(1, "c")
+	requireNext(t, messages, "c")
 }
 
 func TestKafkaPresetLogsRecordsThatAreDeletedWhileItIsDisconnected(t *testing.T) {

@@ -227,6 +227,9 @@ func TestRabbitMQPresetLogsAMessageThatAnExistingLimitDrops(t *testing.T) {
 			r.log.await(t, "ERROR", "drops a failing message")
 			r.publish("next")
 			requireNext(t, messages, "next")
+
+			r.publish("failing")
+			requireNext(t, messages, "failing")
 		})
 	}
 }
@@ -242,6 +245,8 @@ func TestRabbitMQPresetRestoresAQueueThatWasDeletedDuringAnOutage(t *testing.T) 
 	messages := subscribe(t, sub, r.topic)
 
 	n.setDown(true)
+	awaitUnready(t, sub, "")
+	r.publish("m")
 
 	_, err := r.admin.QueueDelete(r.queue, false, false, false)
 	require.OK(t, err)
@@ -249,6 +254,8 @@ func TestRabbitMQPresetRestoresAQueueThatWasDeletedDuringAnOutage(t *testing.T) 
 	n.setDown(false)
 	r.log.await(t, "ERROR", "Created the queue again")
 	awaitReady(t, sub)
+	r.publish("next")
+	requireNext(t, messages, "next") // the earlier message is lost until it is republished
 	r.publish("m")
 	requireNext(t, messages, "m")
 	r.provision(arguments) // fails unless the queue has its former arguments
@@ -270,9 +277,25 @@ func TestRabbitMQPresetRestoresADeletedExchangeOrBinding(t *testing.T) {
 	require.OK(t, r.admin.QueueUnbind(r.queue, "", r.topic, nil))
 	requireRestored("after unbinding")
 
+	other, err := r.admin.QueueDeclare("", false, false, true, false, nil)
+	require.OK(t, err)
+	require.OK(t, r.admin.QueueBind(other.Name, "", r.topic, false, nil))
+
+	inOther := func() int {
+		queue, err := r.admin.QueueDeclarePassive(other.Name, false, false, true, false, nil)
+		require.OK(t, err)
+
+		return queue.Messages
+	}
+
 	require.OK(t, r.admin.ExchangeDelete(r.topic, false, false))
 	r.log.await(t, "ERROR", "Created the exchange again")
 	requireRestored("after deleting")
+	require.Equal(t, "messages in the other queue", inOther(), 0)
+
+	require.OK(t, r.admin.QueueBind(other.Name, "", r.topic, false, nil))
+	requireRestored("after deleting")
+	require.Eventually(t, "the other queue has the republished message", func() bool { return inOther() == 1 })
 }
 
 func TestRabbitMQPublisherReportsADeletedExchange(t *testing.T) {

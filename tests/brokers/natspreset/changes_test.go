@@ -84,6 +84,13 @@ func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 	require.OK(t, pub.Publish(s.topic, message.NewMessage("first", nil), message.NewMessage("second", nil)))
 	v.handle("first", "second")
 	v.awaitReady()
+
+	require.OK(t, v.Close())
+	require.OK(t, s.js.DeleteStream(s.stream))
+
+	restarted := s.start()
+	s.publish("after the restart")
+	restarted.handle("after the restart")
 }
 
 // A restore adds the stream first, and its consumers afterwards.
@@ -169,6 +176,21 @@ func TestMessagesThatExpireWhileTheServiceIsDownAreLogged(t *testing.T) {
 			v := s.start()
 			v.handle(running.Numbered("m-%d", 10)[7:]...)
 			v.awaitLog(test.level, test.text)
+
+			_, err := s.js.UpdateStream(&natsgo.StreamConfig{Name: s.stream, Subjects: []string{s.stream + test.subjects}, MaxMsgs: 100})
+			require.OK(t, err)
+
+			skipped := running.Numbered("m-%d", 7)
+			s.publish(skipped...) // with the same Nats-Msg-Id, which the stream drops within its duplicate window
+			s.publish("next")
+			v.handle("next")
+
+			pub := s.publisher(s.url)
+			for _, id := range skipped {
+				require.OK(t, pub.Publish(s.topic, message.NewMessage(id, nil)))
+			}
+
+			v.handle(skipped...)
 		})
 	}
 }

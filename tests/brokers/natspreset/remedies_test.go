@@ -1,13 +1,17 @@
 package natspreset_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // addDocumentedConsumer adds the settings of docs/brokers.md to config, and creates the consumer.
@@ -124,4 +128,38 @@ func TestASwitchOnAWorkQueueNeedsTheOldConsumerDeleted(t *testing.T) {
 	s.publish("new")
 	v.handle("new")
 	v.requireNoErrors()
+}
+
+func TestOneInstanceKeepsTheOrderAfterMissedDeliveries(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	s.addConsumer(s.presetConsumer(), s.topic)
+	v := s.start(nats.WithOrderingKey(func(*message.Message) string { return "all" }))
+
+	toOther := make(chan *natsgo.Msg, 1)
+	other, err := s.conn.ChanQueueSubscribe("deliver."+s.stream, s.presetConsumer(), toOther)
+	require.OK(t, err)
+
+	require.Eventually(t, "a delivery is missed", func() bool { // the server chooses a member at random
+		s.publish(watermill.NewUUID())
+
+		select {
+		case msg := <-v.messages:
+			msg.Ack()
+		case msg := <-toOther:
+			require.OK(t, msg.AckSync())
+		case <-time.After(require.Patience):
+			t.Fatal("no member has received the message")
+		}
+
+		return strings.Contains(strings.Join(v.lines(watermill.ErrorLogLevel), " "), "nats-missed-deliveries")
+	})
+
+	require.OK(t, other.Unsubscribe())
+
+	later := running.Numbered("later-%d", 20)
+	s.publish(later...)
+	v.handle(later...)
 }

@@ -108,6 +108,7 @@ func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
 
 	old := o.runWatermill(o.topic)
 	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
+	o.bookmark() // fails unless the permission to create consumers is enough
 	require.OK(t, old.Close())
 	v.awaitLog(watermill.InfoLogLevel, "last acked position")
 	o.publish("m")
@@ -170,6 +171,17 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	v.handle("m")
 	require.OK(t, v.Ready(t.Context()))
 	require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
+
+	// A subscription does not repeat a denied lookup, so the permission takes effect at the next start.
+	o.awaitAcks(o.presetConsumer())
+	require.OK(t, v.Close())
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
+
+	_, err := o.js.UpdateStream(&natsgo.StreamConfig{Name: o.stream, Subjects: []string{o.topic}, MaxMsgs: 1})
+	require.OK(t, err)
+
+	o.publish("removed", "also removed", "kept")
+	o.newPresetSubscriber(o.serviceURL).subscribe(o.topic).awaitLog(watermill.ErrorLogLevel, "nats-skipped-messages")
 }
 
 func TestAServerThatCapsMaxAckPendingGetsALowerLimit(t *testing.T) {

@@ -58,10 +58,20 @@ func TestAServerThatIsAwayForLongerThanTheClientWouldWait(t *testing.T) {
 func TestASubscriptionEndsWhenTheClientHasGivenUp(t *testing.T) {
 	t.Parallel()
 
-	_, g, messages, _ := behindGate(t, natsgo.MaxReconnects(3))
+	r, g, messages, _ := behindGate(t, natsgo.MaxReconnects(3))
 	g.set(true)
 
 	if msg := require.Await(t, "the end of the channel", messages); msg != nil {
 		t.Errorf("%s came", msg.UUID)
 	}
+
+	g.set(false)
+
+	restarted, err := nats.NewSubscriber(natsConfig("nats://"+g.addr()), nil)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, restarted.Close()) })
+
+	messages = messagesOf(t, restarted, r.topic)
+	r.publish("m")
+	requireInOrder(t, messages, []string{"m"})
 }

@@ -1,7 +1,9 @@
 package outages_test
 
 import (
+	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"runtime"
 	"slices"
@@ -59,6 +61,13 @@ func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
 		t.Cleanup(func() { require.OK(t, errors.Join(wrapped.Close(), connector.CloseIdle())) })
 		require.Equal(t, "warnings", warnings(t, &wrapped), 1)
 	})
+
+	testdb.ForEach(t, testdb.All, "behind a wrapper with Unwrap", func(t *testing.T, db *testdb.DB) {
+		wrapped := *db
+		wrapped.DB = sql.OpenDB(unwrappableConnector{db})
+		t.Cleanup(func() { require.OK(t, wrapped.Close()) })
+		require.Equal(t, "warnings", warnings(t, &wrapped), 0)
+	})
 }
 
 func TestADroppedInboxClosesItsPreparedStatements(t *testing.T) {
@@ -95,3 +104,29 @@ func TestALostPreparedStatementNamesTheOption(t *testing.T) {
 	err := ib.Ready(t.Context())
 	require.ErrorNames(t, err, "WithoutPreparedStatements")
 }
+
+type unwrappableConnector struct{ db *testdb.DB }
+
+func (c unwrappableConnector) Driver() driver.Driver { return c }
+
+func (c unwrappableConnector) Connect(context.Context) (driver.Conn, error) { return c.Open(c.db.DSN) }
+
+func (c unwrappableConnector) Open(dsn string) (driver.Conn, error) {
+	conn, err := c.db.Driver().Open(dsn)
+	if err != nil {
+		return nil, err
+	}
+
+	return unwrappableConn{conn.(contextConn)}, nil
+}
+
+type contextConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+	driver.QueryerContext
+}
+
+type unwrappableConn struct{ contextConn }
+
+func (c unwrappableConn) Unwrap() driver.Conn { return c.contextConn }

@@ -61,9 +61,9 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	owner := db.New(t)
-	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))
+	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil), message.NewMessage("e2", nil))
 
-	role, _ := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT, UPDATE, DELETE ON inbox, inbox_payloads TO shop_service")
+	role, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT, UPDATE, DELETE ON inbox, inbox_payloads TO shop_service")
 	logger := fixture.NewLog()
 
 	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), inbox.WithLogger(logger))
@@ -76,4 +76,11 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	logged := logger.Errors()
 	require.Equal(t, "errors", len(logged), 1)
 	require.ErrorNames(t, logged[0].Err, "inbox_steps")
+
+	grant("GRANT INSERT ON inbox_steps TO shop_service")
+
+	_, err = ib.Discard(t.Context(), testdb.Dead(t, ib)[0].Key)
+	require.OK(t, err)
+	require.Equal(t, "resolutions after the grant", db.Count(t, "inbox_steps"), 1)
+	require.Equal(t, "errors after the grant", len(logger.Errors()), 1)
 }

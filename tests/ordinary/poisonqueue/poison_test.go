@@ -288,6 +288,10 @@ func TestACopyThatIsTooLargeToSave(t *testing.T) {
 
 		require.Eventually(t, "both lines are logged", func() bool { return len(s.Log.Errors()) >= 2 })
 		s.Log.RequireWarnings(t, "too large to save", "dead letter")
+
+		_, err := s.Inbox.Discard(t.Context(), testdb.Dead(t, s.Inbox)[0].Key)
+		require.OK(t, err)
+		require.Equal(t, "stored messages after the discard", db.Count(t, "inbox_payloads"), 0)
 	})
 }
 

@@ -144,6 +144,26 @@ func TestHandlerTimeout(t *testing.T) {
 		s.RequireOnce(t, append(ids, "late")...)
 	})
 
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "goes on after as many timeouts if the handlers honour their context", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		s.plain = true
+		s.opts = []inbox.SubscriberOption{inbox.WithHandlerTimeout(500 * time.Millisecond)}
+		s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
+			if run == 1 {
+				<-msg.Context().Done()
+			}
+
+			return nil, msg.Context().Err()
+		}
+		broker := running.NewBroker()
+		s.startOn(t, broker)
+
+		ids := running.Numbered("e%d", 100)
+		broker.DeliverIDs(t, ids...)
+		require.Eventually(t, "all are handled", func() bool { return s.stored(t) == 0 })
+		s.RequireOnce(t, ids...)
+	})
+
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "must be positive", func(t *testing.T, db *testdb.DB) {
 		_, err := db.New(t).Subscriber(billing, silent{}, inbox.WithHandlerTimeout(0))
 		require.ErrorNames(t, err, "WithHandlerTimeout(0s)")

@@ -1,0 +1,67 @@
+package remedies_test
+
+import (
+	"database/sql"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.PGX)
+	operator := db.New(t)
+	log := fixture.NewLog()
+
+	// While it cannot delete the record, the inbox cannot turn the event into a dead letter.
+	refuse := db.Table("refuse")
+	db.Exec(t, "CREATE FUNCTION "+refuse+"() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'refused'; END $$")
+	db.Exec(t, "CREATE TRIGGER refuse BEFORE DELETE ON "+db.Table("inbox")+" FOR EACH ROW EXECUTE FUNCTION "+refuse+"()")
+
+	deliverBehind := func(middlewares ...message.HandlerMiddleware) (stop func()) {
+		ib, router, orders := db.New(t, inbox.WithLogger(log)), running.NewRouter(t), running.NewBroker()
+		sub, err := ib.Subscriber("billing", orders)
+		require.OK(t, err)
+
+		router.AddMiddleware(middlewares...)
+		router.AddMiddleware(ib.Middleware)
+		router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
+			tx, _ := inbox.TxFromContext(msg.Context())
+
+			return db.WriteEffect(msg.Context(), tx, msg.UUID)
+		})
+		stop = running.Run(t, router)
+		orders.DeliverIDs(t, "e1")
+
+		return stop
+	}
+
+	stop := deliverBehind(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			if err := inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil }); err != nil {
+				return nil, err
+			}
+
+			return h(msg)
+		}
+	})
+
+	require.Eventually(t, "the loss is logged", func() bool { return log.Count("lost an event that InTx") > 0 })
+	stop()
+	db.RequireOnce(t)
+	db.Exec(t, "DROP FUNCTION "+refuse+" CASCADE")
+
+	_, err := operator.Forget(t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"})
+	require.OK(t, err)
+
+	deliverBehind()
+	db.AwaitEmptyQueue(t)
+	db.RequireOnce(t, "e1")
+}
