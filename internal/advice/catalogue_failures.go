@@ -197,18 +197,18 @@ var (
 		"run one instance at a time")
 	_ = failure("nats-stream-unreadable",
 		"The subscriber cannot detect messages that the stream removes unread",
-		"let its user look up the stream")
+		"let its user look up the stream, then restart the service")
 	_ = failure("nats-bookmark-failed",
 		"Cannot create a bookmark, so an instance that starts just after Watermill's subscriber has stopped may "+
 			"receive the whole stream again",
-		"let the user create consumers")
+		"let the user create consumers, then restart this instance before the old version stops")
 	_ = failure("nats-resumed-at-bookmark",
 		"The consumer of Watermill's subscriber was deleted while no instance of this version ran, "+
 			"and is recreated at its bookmark",
 		"expect duplicates of the messages that were handled after the bookmark")
 	_ = failure("nats-skipped-messages",
 		"The stream has removed messages before the consumer read them",
-		"raise the stream's limits, then publish them again")
+		"raise the stream's limits, then publish them again with NewDurablePublisher")
 	_ = failure("nats-consumer-recreated",
 		"The consumer was deleted, and is recreated at its last acked position",
 		"find out who deletes it")

@@ -116,6 +116,24 @@ func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
 	v.requireNoErrors()
 }
 
+func TestARefusedBookmarkIsCreatedAfterTheGrantAndARestart(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
+	o.runWatermill(o.topic)
+
+	refused := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
+	refused.awaitLog(watermill.ErrorLogLevel, "then restart this instance")
+	require.OK(t, refused.Close())
+
+	o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
+	require.Eventually(t, "the old version has reconnected", func() bool { return o.consumer("billing").PushBound })
+
+	o.newPresetSubscriber(o.serviceURL).subscribe(o.topic).requireNoErrors()
+	require.Equal(t, "the bookmark's subject", o.bookmark().Config.FilterSubject, o.topic)
+}
+
 func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing.T) {
 	t.Parallel()
 
