@@ -146,7 +146,7 @@ func layersOpenRows(_ *testing.T, s *shop) string {
 	}
 
 	return writeOnTxBeside(s, func(ctx context.Context) (func() error, error) {
-		rows, err := s.repo.QueryContext(ctx, "SELECT 1 UNION ALL SELECT 2")
+		rows, err := s.repo.QueryContext(ctx, "SELECT 1 UNION ALL SELECT 2") //nolint:sqlclosecheck // the caller closes them
 		if err != nil {
 			return nil, err
 		}
