@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261230033625-51e42471ea9c
+	github.com/watermill-inbox/inbox v0.0.0-20261230073924-be0683922aa4
 	modernc.org/sqlite v1.62.0
 )
 
