@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -171,7 +172,7 @@ func TestFailure(t *testing.T) {
 
 		w := newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			require.ErrorIs(t, msg.Context().Err(), context.Canceled) // the handler can see the cancellation, and stop
+			require.OK(t, msg.Context().Err()) // the handler has its grace period
 
 			return message.Messages{delivery("o1")}, nil
 		}
@@ -194,13 +195,24 @@ func TestFailure(t *testing.T) {
 				return nil, err
 			}
 
-			cancel()
-			<-msg.Context().Done()
+			if ctx.Err() == nil {
+				cancel()
+				<-msg.Context().Done()
+			}
 
-			return nil, effectNamed(db, msg.Context(), "after")
+			require.OK(t, effectNamed(db, msg.Context(), "after"))
+
+			return nil, nil
 		}
 
-		_, err := deliver(newInbox(t, db), h, msg)
+		db.SetDuration(t, "Grace", time.Millisecond)
+		ib := newInbox(t, db)
+
+		// The handler may have given up, so its event takes effect at the redelivery.
+		_, err := deliver(ib, h, msg)
+		require.ErrorIs(t, err, context.Canceled)
+
+		_, err = deliver(ib, h, delivery("e1"))
 		require.OK(t, err)
 		db.RequireOnce(t, "e1", "after")
 	})
