@@ -19,7 +19,7 @@ func TestAnInterruptedMessageIsNotPoisoned(t *testing.T) {
 		stale, inInbox bool
 		deliveries     int
 	}{
-		"in a shutdown":              {deliveries: maxOverruns - 1},
+		"in a shutdown":              {deliveries: maxOverruns},
 		"before its arrival":         {stale: true, deliveries: maxStaleArrivals - 1},
 		"by a preset":                {cause: ordering.ErrTakenBack, deliveries: 2 * maxOverruns},
 		"while the inbox is waiting": {inInbox: true, deliveries: 2 * maxOverruns},
