@@ -162,6 +162,7 @@ func (f *fixture) closeDuring(t *testing.T, handled int) (event string) {
 	running := make(chan string)
 
 	c := f.consumer()
+	c.around = append(c.around, keepCancellation)
 	c.handle = func(msg *message.Message) ([]*message.Message, error) {
 		err := record(msg, f.db.Table("effects"), "")
 		if err != nil || f.processed() < handled {
@@ -170,8 +171,8 @@ func (f *fixture) closeDuring(t *testing.T, handled int) (event string) {
 
 		select {
 		case running <- string(msg.Payload):
-			<-msg.Context().Done() // until the router closes
-		case <-msg.Context().Done():
+			<-cancellationOf(msg) // until the router closes
+		case <-cancellationOf(msg):
 		}
 
 		return nil, nil

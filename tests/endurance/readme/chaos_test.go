@@ -53,6 +53,14 @@ var faults = []fault{
 	}},
 }
 
+// hungDeployment outlasts the handlers' grace period. It needs running handlers, so it has no variant in an outage.
+var hungDeployment = fault{"deployment while handlers hang", func(f *fleet, last func()) {
+	require.OK(f.t, os.WriteFile(f.spec.Hang, nil, 0o600))
+	require.EventuallyWithin(f.t, patience, "a handler hangs", func() bool { return must(os.Stat(f.spec.Hang)).Size() > 0 })
+	faults[0].run(f, last)
+	require.OK(f.t, os.Remove(f.spec.Hang))
+}}
+
 // inDatabaseOutage returns the fault during a database outage, for which messages are already waiting.
 func (inner fault) inDatabaseOutage() fault {
 	return fault{inner.name + " in a database outage", func(f *fleet, last func()) {
@@ -103,6 +111,7 @@ func injectFaults(f *fleet, p *producer) {
 		}
 	}
 
+	round = append(round, hungDeployment)
 	last := func() { <-time.After(longest/10 + time.Duration(random.Int64N(int64(longest)))) }
 	began := time.Now()
 
@@ -136,7 +145,7 @@ const (
 	burst      = 3 * poolSize
 )
 
-var kinds = append(slices.Repeat([]string{healthy, healthy, healthy, flaky}, 10), declined, panics, cancels)
+var kinds = append(slices.Repeat([]string{healthy, quits, healthy, logs, flaky}, 8), nacks, refuses, declined, panics, cancels)
 
 func startProducer(f *fleet) *producer {
 	ctx, cancel := context.WithCancel(f.t.Context())

@@ -64,6 +64,7 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 		Prefix:       "readme-" + watermill.NewShortUUID() + "-",
 		InsertEffect: f.db.InsertEffect(),
 		Refusal:      filepath.Join(t.TempDir(), "refusal"),
+		Hang:         filepath.Join(t.TempDir(), "hang"),
 		Log:          filepath.Join(t.TempDir(), "log"),
 	}
 	f.spec.Client.provision(t, f.spec.Prefix+"orders")

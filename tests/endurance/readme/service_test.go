@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -27,6 +28,10 @@ const (
 	declined = "declined" // always fails
 	panics   = "panics"   // always panics
 	cancels  = "cancels"  // always returns its own context.Canceled
+	nacks    = "nacks"    // nacks its first delivery to an instance, and returns nil
+	refuses  = "refuses"  // does the same, but returns an error
+	quits    = "quits"    // returns nil when its context ends
+	logs     = "logs"     // only logs the error of its statement after that end
 	report   = "report"   // goes to the busy handler, whose receipts the broker may refuse
 )
 
@@ -49,6 +54,7 @@ type instanceSpec struct {
 	Prefix       string // of the topics
 	InsertEffect string
 	Refusal      string // while this file exists, the topic "reported" refuses messages
+	Hang         string // while this file exists, the kinds quits and logs wait, and write their ids to it
 	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
@@ -81,7 +87,7 @@ func serve(spec instanceSpec) error {
 	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour)))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
-	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(time.Minute))
+	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(patience))
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
 	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
@@ -146,6 +152,7 @@ type handlers struct {
 	spec   instanceSpec
 	db     *sql.DB
 	events message.Publisher
+	nacked sync.Map // the ids that this instance has nacked
 }
 
 // record writes an event's effect, and publishes its receipt.
@@ -167,6 +174,15 @@ func (h *handlers) report(msg *message.Message) error {
 }
 
 func (h *handlers) charge(msg *message.Message) error {
+	switch kindOf(msg.UUID) {
+	case nacks:
+		return h.nackOnce(msg, nil)
+	case refuses:
+		return h.nackOnce(msg, errors.New("try again"))
+	case quits, logs:
+		return h.chargeQuietly(msg)
+	}
+
 	ctx := msg.Context()
 
 	if err := h.record(msg, "receipts"); err != nil {
@@ -194,6 +210,50 @@ func (h *handlers) charge(msg *message.Message) error {
 	default:
 		return nil
 	}
+}
+
+func (h *handlers) nackOnce(msg *message.Message, result error) error {
+	if _, again := h.nacked.LoadOrStore(msg.UUID, true); again {
+		return h.record(msg, "receipts")
+	}
+
+	msg.Nack()
+
+	return result
+}
+
+// chargeQuietly returns no error after its context has ended.
+func (h *handlers) chargeQuietly(msg *message.Message) error {
+	ctx := msg.Context()
+
+	for callService(ctx, h.spec.Call) == nil && h.mustHang(msg) {
+		continue
+	}
+
+	if kindOf(msg.UUID) == quits && ctx.Err() != nil {
+		return nil //nolint:nilerr // the behaviour under test
+	}
+
+	err := h.record(msg, "receipts")
+	if err != nil && ctx.Err() != nil {
+		slog.Info("cannot charge", "error", err)
+
+		return nil
+	}
+
+	return err
+}
+
+func (h *handlers) mustHang(msg *message.Message) bool {
+	file, err := os.OpenFile(h.spec.Hang, os.O_WRONLY, 0)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+
+	fmt.Fprintln(file, msg.UUID)
+
+	return true
 }
 
 func callService(ctx context.Context, d time.Duration) error {

@@ -56,13 +56,22 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		name: "beginning a transaction after the inbox",
 		page: "docs/getting-started.md",
 		quotes: []string{
-			"Your own middleware that begins a transaction | **after**",
 			"Add such a middleware after `ib.Middleware`, and begin its transaction on `ib.DB()`.",
 			"It must restore the message's context when it returns",
 		},
 		run:     guideOwnTransaction,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
+	}, {
+		name: "publishing collected events after the inbox",
+		page: "docs/getting-started.md",
+		quotes: []string{
+			"Your own middleware that completes the handler's work | **after**",
+			"Inside, publish through `events` with the message's context.",
+		},
+		run:     guideCollectedEvents,
+		problem: allOnce + ", 0 sent",
+		want:    allOnce + ", 8 sent",
 	}, {
 		name:    "removing Deduplicator",
 		page:    "docs/getting-started.md",
@@ -218,6 +227,41 @@ func guideOwnTransaction(_ *testing.T, s *shop) string {
 	s.day()
 
 	return s.summary()
+}
+
+// guideCollectedEvents has a middleware that publishes the handler's domain events, and fails once for each message.
+func guideCollectedEvents(_ *testing.T, s *shop) string {
+	type eventsKey struct{}
+
+	s.open()
+	guideInsert(s, func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			var collected []byte
+
+			ctx := msg.Context()
+			msg.SetContext(context.WithValue(ctx, eventsKey{}, &collected))
+
+			if _, err := h(msg); err != nil || collected == nil {
+				return nil, err
+			}
+
+			if err := s.failOnce(msg); err != nil {
+				return nil, err
+			}
+
+			return nil, s.events.Publish("invoices", message.NewMessageWithContext(ctx, watermill.NewUUID(), collected))
+		}
+	}, !s.follows)
+
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		*msg.Context().Value(eventsKey{}).(*[]byte) = msg.Payload
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.day()
+
+	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.distinct("invoices"))
 }
 
 // guideSeenKeys replaces the Deduplicator's default repository, whose goroutine never ends.

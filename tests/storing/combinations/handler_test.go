@@ -24,6 +24,7 @@ const (
 	skip       action = "ErrSkip"
 	hang       action = "hang"    // ignores its context, and writes after its timeout
 	outlast    action = "outlast" // writes after the end of its context
+	giveUp     action = "give up" // returns nil at the end of its context
 )
 
 // script is the behaviour of the handler for one event. It only changes while the service is idle.
@@ -83,10 +84,14 @@ func (s *service) newHandler() message.HandlerFunc {
 			<-s.hanging()
 
 			return nil, inbox.InTx(ctx, func(tx *sql.Tx) error { return s.insert(ctx, tx, forbiddenEffect+msg.UUID) })
-		case script.action == outlast:
+		case script.action == outlast, script.action == giveUp:
 			s.outlasting <- struct{}{}
 
 			<-ctx.Done()
+
+			if script.action == giveUp {
+				return nil, nil
+			}
 
 			return nil, s.insert(ctx, s.Inbox.DB(), forbiddenEffect+msg.UUID)
 		case script.early && script.action != succeed:

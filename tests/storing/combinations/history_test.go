@@ -203,7 +203,7 @@ func (h history) restart() {
 
 func (h history) shutDownWhileRunning() {
 	e := &event{id: "last", customer: "last"}
-	h.service.setScript(e.id, script{action: outlast})
+	h.service.setScript(e.id, script{action: h.pick(outlast, giveUp)})
 	h.service.broker.send(h.service.broker.ctx, messageOf(e))
 	require.Await(h.t, "the last handler", h.service.outlasting)
 	require.OK(h.t, h.service.router.Close())

@@ -1,0 +1,98 @@
+package remedies_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestGettingStartedUnfinishedHandlers(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "returning an error for unfinished work",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"**return an error whenever the work is unfinished**"},
+		run:     guideOtherContext,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "keeping a write despite a nack",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Write what must survive the nack with the context `inbox.WithoutTx(ctx)`; SQLite cannot do that."},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     guideNack,
+		problem: allOnce,
+		want:    "16 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "passing a value on in the context",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Pass the value on with `msg.SetContext`."},
+		run:     guideValueForTheNextAttempt,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}})
+}
+
+// guideCalmDay is guideDay without the outage and the failed attempts.
+func guideCalmDay(s *shop, h message.NoPublishHandlerFunc) string {
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, h)
+	s.run()
+	s.day()
+
+	return s.summary()
+}
+
+// guideOtherContext has a handler that another context stops in its first call.
+func guideOtherContext(_ *testing.T, s *shop) string {
+	return guideCalmDay(s, func(msg *message.Message) error {
+		switch isStopped := s.failOnce(msg) != nil; {
+		case !isStopped:
+			return s.charge(msg)
+		case s.follows:
+			return context.Canceled
+		default:
+			return nil
+		}
+	})
+}
+
+func guideNack(_ *testing.T, s *shop) string {
+	return guideCalmDay(s, func(msg *message.Message) error {
+		if s.failOnce(msg) == nil {
+			return s.charge(msg)
+		}
+
+		defer msg.Nack()
+
+		ctx := msg.Context()
+		if s.follows {
+			ctx = inbox.WithoutTx(ctx)
+		}
+
+		return s.write(ctx, "postponed "+msg.UUID)
+	})
+}
+
+// guideValueForTheNextAttempt has a handler that succeeds once an earlier attempt has chosen a fallback.
+func guideValueForTheNextAttempt(_ *testing.T, s *shop) string {
+	type fallbackKey struct{}
+
+	return guideCalmDay(s, func(msg *message.Message) error {
+		switch {
+		case msg.Metadata.Get("fallback") != "", msg.Context().Value(fallbackKey{}) != nil:
+			return s.charge(msg)
+		case s.follows:
+			msg.SetContext(context.WithValue(msg.Context(), fallbackKey{}, true))
+		default:
+			msg.Metadata.Set("fallback", "yes")
+		}
+
+		return errFirstAttempt
+	})
+}
