@@ -173,6 +173,7 @@ func (f *fixture) closeDuring(t *testing.T, handled int) (event string) {
 		case running <- string(msg.Payload):
 			<-cancellationOf(msg) // until the router closes
 		case <-cancellationOf(msg):
+			return nil, context.Canceled // leaves events for the next router
 		}
 
 		return nil, nil

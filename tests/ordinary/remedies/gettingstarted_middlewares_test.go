@@ -174,7 +174,7 @@ func guideTimeout(_ *testing.T, s *shop) string {
 	s.open()
 
 	if !s.follows {
-		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, s.timeout, s.ib.Middleware}
+		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, middleware.Timeout(s.outage.length / 3), s.ib.Middleware}
 	}
 
 	return fmt.Sprint("poisoned: ", guideDay(s, s.charge) != allOnce)
