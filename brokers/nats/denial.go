@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 )
@@ -12,6 +13,13 @@ import (
 // The server does not answer a request that the user's permissions deny, so the request only times out. The server
 // reports the denial separately, and the client keeps it as the connection's last error. That error names the subject
 // only in its text.
+
+const (
+	// denialPause is the time after which a subscription repeats an optional request that has failed.
+	denialPause = 10 * time.Second
+	// denialPatience limits the wait for the answer, because the watcher's other checks pause meanwhile.
+	denialPatience = time.Second
+)
 
 // denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.
 func denialOf(conn *nats.Conn, suffix string) error {

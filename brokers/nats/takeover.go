@@ -5,6 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -55,6 +56,7 @@ type takeover struct {
 
 	mark     *nats.ConsumerInfo   // the bookmark; nil if there is none
 	markedAt time.Time            // when this instance last wrote the bookmark
+	failedAt time.Time            // when creating the bookmark last failed; zero after a success
 	holding  *nats.Subscription   // the subscription to the bookmark of an interest stream
 	unacked  map[uint64]*nats.Msg // the messages from holding, by stream sequence
 }
@@ -77,6 +79,8 @@ func (c *consumer) trackTakeover(info *nats.ConsumerInfo) {
 		c.retireBookmark(t.mark)
 		c.leaveTakeover()
 		c.considerTakeover(info)
+	case !t.failedAt.IsZero() && time.Since(t.failedAt) > denialPause:
+		c.retryBookmark(info)
 	case !t.holdsMessages(): // the bookmark needs no care, and the takeover has no time limit
 	case time.Since(t.began) < t.period:
 		c.continueHolding(info)
@@ -141,9 +145,24 @@ func (c *consumer) beginTakeover(former *nats.ConsumerInfo, period time.Duration
 		unacked:  make(map[uint64]*nats.Msg),
 	}
 
-	if err := c.createBookmark(c.takeover); err != nil {
+	if err := c.createBookmark(c.takeover, ackFloorOf(former)); err != nil {
+		c.takeover.failedAt = time.Now()
 		bridge.LogError(c.logger, "nats-bookmark-failed", withRefusal(c.conn, err), c.fields)
 	}
+}
+
+// retryBookmark creates the bookmark that the server has refused so far, at the consumer's current position.
+func (c *consumer) retryBookmark(info *nats.ConsumerInfo) {
+	t := c.takeover
+
+	if err := c.createBookmark(t, ackFloorOf(info), nats.MaxWait(denialPatience)); err != nil {
+		t.failedAt = time.Now()
+
+		return
+	}
+
+	t.failedAt = time.Time{}
+	preset.Notice(c.logger, "The bookmark is now in place", c.fields)
 }
 
 // continueHolding lets an interest stream remove the messages that the service has handled, and refreshes the bookmark.

@@ -116,22 +116,27 @@ func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
 	v.requireNoErrors()
 }
 
-func TestARefusedBookmarkIsCreatedAfterTheGrantAndARestart(t *testing.T) {
+func TestARefusedBookmarkIsCreatedAfterTheGrant(t *testing.T) {
 	t.Parallel()
 
-	o := newOwnServer(t)
-	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
-	o.runWatermill(o.topic)
+	for _, retention := range []natsgo.RetentionPolicy{natsgo.LimitsPolicy, natsgo.InterestPolicy} {
+		t.Run(retention.String(), func(t *testing.T) {
+			t.Parallel()
 
-	refused := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
-	refused.awaitLog(watermill.ErrorLogLevel, "then restart this instance")
-	require.OK(t, refused.Close())
+			o := newOwnServer(t)
+			require.OK(t, o.js.DeleteStream(o.stream))
+			o.addStream(natsgo.StreamConfig{Retention: retention})
+			o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
+			o.runWatermill(o.topic)
 
-	o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
-	require.Eventually(t, "the old version has reconnected", func() bool { return o.consumer("billing").PushBound })
+			v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
+			v.awaitLog(watermill.ErrorLogLevel, "let the user create consumers")
 
-	o.newPresetSubscriber(o.serviceURL).subscribe(o.topic).requireNoErrors()
-	require.Equal(t, "the bookmark's subject", o.bookmark().Config.FilterSubject, o.topic)
+			o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
+			v.awaitLog(watermill.InfoLogLevel, "The bookmark is now in place")
+			require.Equal(t, "the bookmark's subject", o.bookmark().Config.FilterSubject, o.topic)
+		})
+	}
 }
 
 func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing.T) {
@@ -190,16 +195,14 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	require.OK(t, v.Ready(t.Context()))
 	require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
 
-	// A subscription does not repeat a denied lookup, so the permission takes effect at the next start.
 	o.awaitAcks(o.presetConsumer())
-	require.OK(t, v.Close())
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
+	v.awaitLog(watermill.InfoLogLevel, "can now look up its stream")
 
-	_, err := o.js.UpdateStream(&natsgo.StreamConfig{Name: o.stream, Subjects: []string{o.topic}, MaxMsgs: 1})
+	// Only a lookup of the stream reveals this edit.
+	_, err := o.js.UpdateStream(&natsgo.StreamConfig{Name: o.stream, Subjects: []string{"other"}})
 	require.OK(t, err)
-
-	o.publish("removed", "also removed", "kept")
-	o.newPresetSubscriber(o.serviceURL).subscribe(o.topic).awaitLog(watermill.ErrorLogLevel, "nats-skipped-messages")
+	v.awaitNotReady(o.topic)
 }
 
 func TestAServerThatCapsMaxAckPendingGetsALowerLimit(t *testing.T) {
