@@ -25,15 +25,16 @@ func memory(ctx context.Context, b bench) error {
 	db.SetMaxOpenConns(50)
 	db.SetMaxIdleConns(50)
 
-	letters, events := 40, 2000
-	resend := 5 * time.Second
+	letters := 40
+	outputs := []struct{ bytes, events int }{{200, 20_000}, {100_000, 2000}, {1_000_000, 200}}
 
 	if b.duration < time.Second { // only shows that the group runs
-		letters, events = 1, 4
-		resend = b.duration
-	}
+		letters = 1
+		outputs = outputs[:1]
+		outputs[0].events = 4
 
-	defer timing.Set(db, func(d *timing.Durations) { d.Resend = resend })()
+		defer timing.Set(db, func(d *timing.Durations) { d.Resend = b.duration })()
+	}
 
 	fmt.Printf("\n%-46s %8s %8s\n", "Peak heap, including garbage", "events", "MB")
 
@@ -42,8 +43,10 @@ func memory(ctx context.Context, b bench) error {
 			return err
 		}
 
-		if err := refusedOutputs(ctx, db, factor*events); err != nil {
-			return err
+		for _, o := range outputs {
+			if err := refusedOutputs(ctx, db, factor*o.events, o.bytes); err != nil {
+				return err
+			}
 		}
 	}
 

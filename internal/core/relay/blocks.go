@@ -41,6 +41,15 @@ func (b blocks) add(failed publish.Failures, lastError string) {
 	}
 }
 
+// count returns the number of failures that block.
+func (b blocks) count() (n int) {
+	for _, causes := range b {
+		n += len(causes)
+	}
+
+	return n
+}
+
 // blockedFor returns the destinations that an event with this previous error must skip.
 func (b blocks) blockedFor(lastError string) publish.Failures {
 	blocked := make(publish.Failures)

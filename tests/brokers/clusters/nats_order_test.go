@@ -60,7 +60,7 @@ func (a *arrivals) await(t *testing.T, events *traffic) (inOrder bool) {
 func (c *natsCluster) besideOrderedService(fault func(*testing.T)) func(*testing.T) {
 	return func(t *testing.T) {
 		t.Helper()
-		c.awaitLeader(t)
+		c.awaitLeaderOf(t, "orders")
 
 		logger := watermill.NewCaptureLogger()
 		url, inOrder := c.addresses()

@@ -102,12 +102,12 @@ func (c *natsCluster) requireWorking(t *testing.T) {
 	require.Eventually(t, "the subscriber is ready", func() bool { return c.sub.Ready(t.Context()) == nil })
 }
 
-// awaitLeader returns the stream's leader once all replicas are current.
-func (c *natsCluster) awaitLeader(t *testing.T) (leader *servers.NATS) {
+// awaitLeaderOf returns the stream's leader once all replicas are current.
+func (c *natsCluster) awaitLeaderOf(t *testing.T, stream string) (leader *servers.NATS) {
 	t.Helper()
 
 	require.Eventually(t, "all replicas are current", func() bool {
-		info, err := c.js.StreamInfo("orders")
+		info, err := c.js.StreamInfo(stream)
 		if err != nil || info.Cluster.Leader == "" {
 			return false
 		}
@@ -184,7 +184,7 @@ func (c *natsCluster) loggedErrors() (lines []string) {
 }
 
 func (c *natsCluster) freezeFirstNode(t *testing.T) {
-	c.awaitLeader(t)
+	c.awaitLeaderOf(t, "orders")
 	require.OK(t, c.nodes[0].Freeze())
 
 	defer func() { require.OK(t, c.nodes[0].Thaw()) }()
@@ -207,7 +207,7 @@ func (c *natsCluster) countArrivals() int {
 }
 
 func (c *natsCluster) killLeader(t *testing.T) {
-	leader := c.awaitLeader(t)
+	leader := c.awaitLeaderOf(t, "orders")
 	require.OK(t, leader.Kill())
 	c.requireWorking(t)
 	require.OK(t, leader.Start(t.Context()))
@@ -215,7 +215,7 @@ func (c *natsCluster) killLeader(t *testing.T) {
 
 func (c *natsCluster) restartAll(t *testing.T) {
 	for _, n := range c.nodes {
-		c.awaitLeader(t)
+		c.awaitLeaderOf(t, "orders")
 		require.OK(t, n.Stop(t.Context()))
 		require.OK(t, n.Start(t.Context()))
 		c.requireWorking(t)
@@ -223,7 +223,7 @@ func (c *natsCluster) restartAll(t *testing.T) {
 }
 
 func (c *natsCluster) loseQuorum(t *testing.T) {
-	c.awaitLeader(t)
+	c.awaitLeaderOf(t, "orders")
 
 	for _, n := range c.nodes[:2] {
 		require.OK(t, n.Kill())

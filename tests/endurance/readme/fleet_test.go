@@ -144,20 +144,12 @@ func byEvent(messages []*message.Message) map[string]map[string]*message.Message
 	return events
 }
 
-// failed returns the poisoned messages, without the committed events whose receipts were refused. Those are poisoned as
-// on plain Watermill, and their receipts must go out later.
-func (f *fleet) failed() []*message.Message {
-	return slices.DeleteFunc(f.poisoned(), func(msg *message.Message) bool {
-		return strings.Contains(reasonOf(msg), errUnauthorized.Error())
-	})
-}
-
 // awaitOutcomes waits until each event has a receipt or is poisoned.
 func (f *fleet) awaitOutcomes(ids []string) {
 	f.t.Helper()
 
 	for began := time.Now(); len(ids) > 0; <-time.After(200 * time.Millisecond) {
-		done := byEvent(slices.Concat(f.receipts(), f.reported(), f.failed()))
+		done := byEvent(slices.Concat(f.receipts(), f.reported(), f.poisoned()))
 		for len(ids) > 0 && done[ids[0]] != nil {
 			ids = ids[1:]
 			began = time.Now()
@@ -184,7 +176,7 @@ func (f *fleet) account(ids []string) {
 		f.stop()
 	}
 
-	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(append(f.receipts(), f.reported()...)), byEvent(f.failed())
+	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(append(f.receipts(), f.reported()...)), byEvent(f.poisoned())
 	wrong := 0
 
 	for _, id := range ids {

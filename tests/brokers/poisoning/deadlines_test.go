@@ -1,0 +1,211 @@
+package poisoning_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/go-chi/chi"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
+)
+
+func work(msg *message.Message, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-msg.Context().Done():
+		return msg.Context().Err()
+	}
+}
+
+// copying gives the router copies. When a caller hangs up, watermill-http reads the message's context, which is a data
+// race with any middleware that sets a context, such as Timeout.
+type copying struct{ message.Subscriber }
+
+func (c copying) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	in, err := c.Subscriber.Subscribe(ctx, topic)
+	out := make(chan *message.Message)
+
+	go func() {
+		defer close(out)
+
+		for msg := range in {
+			copied := msg.CopyWithContext()
+			out <- copied
+
+			go func() {
+				select {
+				case <-copied.Acked():
+					msg.Ack()
+				case <-copied.Nacked():
+					msg.Nack()
+				}
+			}()
+		}
+	}()
+
+	return out, err
+}
+
+// NServiceBus.AzureServiceBus 167
+func TestWebhooksThatWaitForThePoolAreNotPoisoned(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.PQ)
+	db.SetMaxOpenConns(5)
+
+	s, mux := fixture.NewShop(t, db), chi.NewRouter()
+
+	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux}, nil)
+	require.OK(t, err)
+
+	s.Start(t, copying{sub}, "/orders", func(msg *message.Message) error {
+		return errors.Join(work(msg, 500*time.Millisecond), s.Write(msg.Context(), msg.UUID))
+	})
+
+	server := httptest.NewServer(mux)
+	defer server.Close()
+
+	caller, ids := &http.Client{Timeout: 3 * time.Second}, running.Numbered("order-%d", 60)
+
+	require.OK(t, running.Concurrently(len(ids), func(i int) error {
+		for began := time.Now(); time.Since(began) < require.Patience; {
+			request, _ := http.NewRequest(http.MethodPost, server.URL+"/orders", nil)
+			request.Header.Set(wmhttp.HeaderUUID, ids[i])
+
+			response, err := caller.Do(request)
+			if err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK {
+				return nil
+			}
+		}
+
+		return errors.New("a caller has given up")
+	}))
+
+	require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), nil)
+	db.RequireOnce(t, ids...)
+}
+
+// NServiceBus.Transport.AzureServiceBus 1043
+func TestAHungHandlerOnWatermillSQLIsPoisonedOnce(t *testing.T) {
+	t.Parallel()
+
+	// On PostgreSQL, the transactions of other tests would delay the subscriber.
+	db, topics := testdb.OpenWithEffects(t, testdb.PQ), wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB)
+	db.SetDuration(t, "Grace", time.Second)
+
+	deadline, schema := 2*time.Second, wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
+
+	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema, AutoInitializeSchema: true}, nil)
+	require.OK(t, err)
+
+	sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
+		SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
+		AckDeadline: &deadline, PollInterval: 20 * time.Millisecond,
+	}, nil)
+	require.OK(t, err)
+	require.OK(t, pub.Publish("orders", message.NewMessage("hangs", []byte("{}")), message.NewMessage("healthy", []byte("{}"))))
+
+	s := fixture.NewShop(t, db)
+	s.Start(t, sub, "orders", func(msg *message.Message) error {
+		if msg.UUID == "hangs" {
+			return work(msg, time.Hour)
+		}
+
+		return s.Write(msg.Context(), msg.UUID)
+	})
+
+	require.Eventually(t, "the topic continues", func() bool { return len(db.Effects(t)) > 0 })
+	require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), []string{"hangs"})
+}
+
+func TestADuplicateThatMeetsALockTimeoutIsNotPoisoned(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.PQ)
+	s, orders := fixture.NewShop(t, testdb.Reopen(t, db.Engine, db.DSN+"&lock_timeout=200", db.Schema)), running.NewBroker()
+	duplicate := message.NewMessage("order", nil)
+
+	s.Start(t, orders, "orders", func(msg *message.Message) error {
+		orders <- duplicate
+
+		select {
+		case <-duplicate.Acked():
+		case <-duplicate.Nacked():
+		}
+
+		return s.Write(msg.Context(), msg.UUID)
+	})
+	orders.DeliverIDs(t, "order")
+
+	require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), nil)
+	db.RequireOnce(t, "order")
+}
+
+// startHanging runs a handler that hangs, behind the middlewares that arrange returns and the inbox.
+func startHanging(
+	t *testing.T, sub message.Subscriber, topic string, arrange func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware,
+) (poisoned func() []*message.Message) {
+	s, router, poisonTopic := fixture.New(t, testdb.Open(t, testdb.SQLite)), running.NewRouter(t), running.NewPubSub(t)
+
+	poisonQueue, err := middleware.PoisonQueue(poisonTopic, "poison")
+	require.OK(t, err)
+
+	router.AddMiddleware(append(arrange(poisonQueue), middleware.Retry{MaxRetries: 1}.Middleware, s.Inbox.Middleware)...)
+	router.AddConsumerHandler("billing", topic, sub, func(msg *message.Message) error { return work(msg, time.Hour) })
+	running.Run(t, router)
+
+	return running.Collect(t, poisonTopic, "poison")
+}
+
+func TestATimeoutInFrontOfThePoisonQueuePoisonsAtOnce(t *testing.T) {
+	t.Parallel()
+
+	orders := running.NewBroker()
+	poisoned := startHanging(t, orders, "orders", func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
+		return []message.HandlerMiddleware{middleware.Timeout(2 * time.Second), inbox.FailuresOnly(poisonQueue)}
+	})
+
+	orders.Deliver(t, message.NewMessageWithContext(t.Context(), "order", nil))
+	require.Equal(t, "poisoned", running.UUIDs(poisoned()), []string{"order"})
+}
+
+// The guide says to keep the plain poison queue where nothing redelivers.
+func TestThePlainPoisonQueueKeepsAFailureOnCoreNATS(t *testing.T) {
+	t.Parallel()
+
+	topic, core := "orders-"+watermill.NewShortUUID(), wmnats.JetStreamConfig{Disabled: true}
+	url := servers.Addr(t, "nats")
+
+	sub, err := wmnats.NewSubscriber(wmnats.SubscriberConfig{
+		URL: url, JetStream: core, AckWaitTimeout: time.Second, NatsOptions: watermillnats.Patiently,
+	}, nil)
+	require.OK(t, err)
+
+	pub, err := wmnats.NewPublisher(wmnats.PublisherConfig{URL: url, JetStream: core, NatsOptions: watermillnats.Patiently}, nil)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, pub.Close()) })
+
+	poisoned := startHanging(t, sub, topic, func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
+		return []message.HandlerMiddleware{poisonQueue}
+	})
+
+	require.OK(t, pub.Publish(topic, message.NewMessage("order", nil)))
+	require.Eventually(t, "the event is poisoned", func() bool { return len(poisoned()) == 1 })
+}
