@@ -3,7 +3,10 @@ package poison
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -70,4 +73,33 @@ func TestAFailureThatAPresetHasTakenBackReturnsToTheBroker(t *testing.T) {
 	if err := CheckPublished([]*message.Message{poisoned.msg}); !errors.Is(err, ordering.ErrTakenBack) {
 		t.Errorf("publishing the poison copy returned %v", err)
 	}
+}
+
+func TestTheFourthDeliveryIsPoisonedAlthoughTheThirdIsInItsGracePeriod(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		h := FailuresOnly(swallow, func(msg *message.Message) ([]*message.Message, error) {
+			<-msg.Context().Done()
+			time.Sleep(3 * time.Second)
+
+			return nil, context.Canceled
+		})
+
+		var deliveries sync.WaitGroup
+
+		for n := range maxOverruns + 1 {
+			ctx, cancel := context.WithCancel(t.Context())
+
+			deliveries.Go(func() {
+				if _, err := h(message.NewMessageWithContext(ctx, "1", nil)); (err == nil) != (n == maxOverruns) {
+					t.Errorf("delivery %d has returned %v", n+1, err)
+				}
+			})
+			time.Sleep(30 * time.Second)
+			cancel()
+		}
+
+		deliveries.Wait()
+	})
 }

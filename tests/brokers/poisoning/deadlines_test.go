@@ -160,7 +160,8 @@ func TestADuplicateThatMeetsALockTimeoutIsNotPoisoned(t *testing.T) {
 
 // startHanging runs a handler that hangs, behind the middlewares that arrange returns and the inbox.
 func startHanging(
-	t *testing.T, sub message.Subscriber, topic string, arrange func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware,
+	t *testing.T, sub message.Subscriber, topic string, result error,
+	arrange func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware,
 ) (poisoned func() []*message.Message) {
 	s, router, poisonTopic := fixture.New(t, testdb.Open(t, testdb.SQLite)), running.NewRouter(t), running.NewPubSub(t)
 
@@ -168,7 +169,11 @@ func startHanging(
 	require.OK(t, err)
 
 	router.AddMiddleware(append(arrange(poisonQueue), middleware.Retry{MaxRetries: 1}.Middleware, s.Inbox.Middleware)...)
-	router.AddConsumerHandler("billing", topic, sub, func(msg *message.Message) error { return work(msg, time.Hour) })
+	router.AddConsumerHandler("billing", topic, sub, func(msg *message.Message) error {
+		<-msg.Context().Done()
+
+		return result
+	})
 	running.Run(t, router)
 
 	return running.Collect(t, poisonTopic, "poison")
@@ -178,7 +183,7 @@ func TestATimeoutInFrontOfThePoisonQueuePoisonsAtOnce(t *testing.T) {
 	t.Parallel()
 
 	orders := running.NewBroker()
-	poisoned := startHanging(t, orders, "orders", func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
+	poisoned := startHanging(t, orders, "orders", context.DeadlineExceeded, func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
 		return []message.HandlerMiddleware{middleware.Timeout(2 * time.Second), inbox.FailuresOnly(poisonQueue)}
 	})
 
@@ -187,7 +192,7 @@ func TestATimeoutInFrontOfThePoisonQueuePoisonsAtOnce(t *testing.T) {
 }
 
 // The guide says to keep the plain poison queue where nothing redelivers.
-func TestThePlainPoisonQueueKeepsAFailureOnCoreNATS(t *testing.T) {
+func TestThePlainPoisonQueueKeepsAStoppedEventOnCoreNATS(t *testing.T) {
 	t.Parallel()
 
 	topic, core := "orders-"+watermill.NewShortUUID(), wmnats.JetStreamConfig{Disabled: true}
@@ -202,7 +207,7 @@ func TestThePlainPoisonQueueKeepsAFailureOnCoreNATS(t *testing.T) {
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, pub.Close()) })
 
-	poisoned := startHanging(t, sub, topic, func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
+	poisoned := startHanging(t, sub, topic, nil, func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
 		return []message.HandlerMiddleware{poisonQueue}
 	})
 

@@ -14,6 +14,8 @@ import (
 
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 type handlerFunc = func(s *service, call int, msg *message.Message) ([]*message.Message, error)
@@ -126,4 +128,46 @@ func TestAStoppedHandlerOutsideARouterFailsInBothOfItsInboxes(t *testing.T) {
 		require.Equal(t, "the grace period", time.Since(began), 3*time.Second)
 		require.Equal(t, "records", outer.Count(t, "inbox")+inner.Count(t, "inbox"), 0)
 	})
+}
+
+func TestAMiddlewaresOwnCancellationArrivesAtOnce(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.SQLite)
+	s, router, orders := fixture.New(t, db), running.NewRouter(t), running.NewBroker()
+
+	router.AddPlugin(s.Inbox.Plugin)
+	router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			ctx, abort := context.WithCancel(msg.Context())
+			abort()
+			msg.SetContext(ctx)
+
+			return h(msg)
+		}
+	}, s.Inbox.Middleware)
+	router.AddConsumerHandler("billing", "orders", orders, func(msg *message.Message) error {
+		_ = s.Write(msg.Context(), "aborted")
+
+		return nil
+	})
+	running.Run(t, router)
+
+	orders.Deliver(t, message.NewMessageWithContext(t.Context(), "1", nil))
+	db.RequireOnce(t)
+}
+
+func TestANackedMessageIsRestored(t *testing.T) {
+	t.Parallel()
+
+	s := fixture.New(t, testdb.Open(t, testdb.SQLite), fixture.Consumer("billing"))
+	msg := message.NewMessage("1", []byte("encoded"))
+
+	require.OK(t, fixture.Handle(s.Inbox, msg, func(context.Context) error {
+		msg.Payload = []byte("decoded")
+		msg.Nack()
+
+		return nil
+	}))
+	require.Equal(t, "the payload", string(msg.Payload), "encoded")
 }

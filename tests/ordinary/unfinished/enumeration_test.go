@@ -203,8 +203,10 @@ func (r row) allowDifferences(m mode, want, got view) view {
 		want.outputs = got.outputs
 	}
 
-	if mayRollBack && (m.addHandler || m.stores) && strings.HasPrefix(got.result, "inbox: the handler") {
-		want.result = got.result // the inbox needs an error for its retries
+	// The inbox needs an error for its own retries, and without FailuresOnly it cannot rely on a redelivery.
+	needsError := m.addHandler || m.stores || (m.isBare && r.action != nacks)
+	if mayRollBack && needsError && strings.HasPrefix(got.result, "inbox: the handler") {
+		want.result = got.result
 	}
 
 	if m.batches && (r.result == returnsError || r.result == panics || (r.manner != quick && r.manner != outlasts)) {
