@@ -9,8 +9,8 @@ NATS_VERSION          = 2.15.3
 LINT    = bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 SERVERS = bin/servers
 REPORT  = bin/report
-# Every module of the repository, by folder.
-MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*')))
+# The modules of the repository, by folder. tests/stacks has outdated drivers on purpose, and `.ci/run drivers` tests and lints it.
+MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*' ':!tests/stacks')))
 # Those whose tests need nothing installed, and those whose tests need the servers.
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants

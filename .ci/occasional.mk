@@ -73,7 +73,7 @@ up: $(SERVERS) ## Start all servers, print their addresses, and keep them until 
 LEAVES = cmd/% metrics/alerts _examples/% tests%
 .PHONY: tidy
 tidy: ## Tidy every go.mod
-	@for module in . $(filter-out . $(LEAVES),$(MODULES)) $(filter $(LEAVES),$(MODULES)); do \
+	@for module in . $(filter-out . $(LEAVES),$(MODULES)) $(filter $(LEAVES),$(MODULES)) tests/stacks; do \
 		.ci/standalone --save $$module go mod tidy || exit 1; done
 
 .PHONY: pin
@@ -100,6 +100,11 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 		found=$$(.ci/standalone $$module "$(CURDIR)/bin/govulncheck" -db "$$db" -scan package ./... 2>&1) && \
 			echo "vulncheck $$module: none" || { echo "vulncheck $$module: $$found"; failed=1; }; \
 	done; [ -z "$$failed" ]
+
+.PHONY: test_stacks
+test_stacks: $(SERVERS) $(LINT) ## Test and lint the module with further drivers and data layers
+	@cd tests/stacks && export GOWORK=off && ../../$(SERVERS) -with postgres,mariadb -- $(GO_TEST) $(NO_DEBUG) ./... && \
+		GOFLAGS="$(NO_DEBUG)" ../../$(LINT) run --allow-parallel-runners ./...
 
 .PHONY: tools
 tools: $(LINT) ## Build the linter ahead of the targets that use it

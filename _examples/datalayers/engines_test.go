@@ -25,6 +25,7 @@ type database struct {
 
 	dialect inbox.Dialect
 	dsn     string
+	schema  string
 }
 
 // onEachEngine runs a test in parallel on all engines.
@@ -44,6 +45,7 @@ func newDatabase(t *testing.T, engine inbox.Dialect) database {
 
 	db, key := database{dialect: engine}, "INTEGER PRIMARY KEY"
 	name, batching := "datalayers_"+strings.ToLower(watermill.NewShortUUID()), inbox.WithBatching(8)
+	db.schema = name
 	consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
 
 	switch engine {
@@ -59,7 +61,8 @@ func newDatabase(t *testing.T, engine inbox.Dialect) database {
 		check(t, err)
 		createSchema(t, open(t, "mysql", config.FormatDSN()), name, "")
 		config.DBName, config.MultiStatements, key = name, true, key+" AUTO_INCREMENT"
-		db.Env = inboxtest.NewWith(t, open(t, "mysql", config.FormatDSN()), engine, batching, consumer)
+		db.dsn = config.FormatDSN()
+		db.Env = inboxtest.NewWith(t, open(t, "mysql", db.dsn), engine, batching, consumer)
 	}
 
 	db.Exec(t, strings.ReplaceAll(tables, "INTEGER PRIMARY KEY", key))

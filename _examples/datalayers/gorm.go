@@ -2,9 +2,14 @@ package datalayers
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"gorm.io/driver/mysql"
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+
+	"github.com/watermill-inbox/inbox"
 )
 
 type gormCharge struct {
@@ -16,7 +21,22 @@ type gormCharge struct {
 // TableName tells GORM the name of the table.
 func (gormCharge) TableName() string { return "charges" }
 
-// ChargeWithGORM takes a database whose dialector has Conn: ib.DB(). Without WithContext, a query cannot join.
+// JoinGORM opens orm again on the inbox, whose pool must be orm.DB(). The settings of the pool, of the dialector and of
+// GORM stay as they are.
+func JoinGORM(orm *gorm.DB, ib *inbox.Inbox) (*gorm.DB, error) {
+	switch dialector := orm.Dialector.(type) {
+	case *postgres.Dialector:
+		dialector.Conn = ib.DB()
+	case *mysql.Dialector:
+		dialector.Conn = ib.DB()
+	default:
+		return nil, fmt.Errorf("add a case for %T", dialector)
+	}
+
+	return gorm.Open(orm.Dialector, orm.Config)
+}
+
+// ChargeWithGORM takes the result of JoinGORM. Without WithContext, a query cannot join.
 func ChargeWithGORM(db *gorm.DB) message.NoPublishHandlerFunc {
 	return onOrder(func(ctx context.Context, o order) error {
 		return db.WithContext(ctx).Create(&gormCharge{OrderID: o.OrderID, Cents: o.AmountCents}).Error

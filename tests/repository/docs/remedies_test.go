@@ -27,7 +27,10 @@ var referenceTables = []string{
 	"| Module | Adds |",
 	"| Page | Topic |",
 	"| The handler's message | Its context is cancelled |",
-	"| Library | Set-up |", // the tests of _examples/datalayers run these libraries
+	"| The publisher's failure | The event is |",
+	// _examples/datalayers, tests/stacks and tests/once/joining run these libraries.
+	"| Library | The pool for `inbox.New` | Set-up |",
+	"| On `ib.DB()` | Way round |",
 }
 
 func TestEachQuoteOfARemedyIsOnItsPage(t *testing.T) {
