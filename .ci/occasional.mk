@@ -50,9 +50,10 @@ ifneq ($(SERVICES),readme)
 endif
 
 .PHONY: bench_figures
-bench_figures: ## Measure all figures of docs/performance.md into tests/bench/results.json; 8 minutes on an otherwise idle machine
+bench_figures: ## Measure all figures of docs/performance.md into tests/bench/results.json; 11 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
+	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -group connector
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
 	@bin/bench -json tests/bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"runtime"
@@ -15,8 +16,10 @@ func coldStart(ctx context.Context, b bench) error {
 	events := int(30_000 * b.duration.Seconds())
 
 	return b.onCostTables(ctx, func(c costTables) error {
-		c.db.SetMaxOpenConns(16)
-		c.db.SetMaxIdleConns(16)
+		for _, db := range []*sql.DB{c.db, c.inboxDB} {
+			db.SetMaxOpenConns(16)
+			db.SetMaxIdleConns(16)
+		}
 
 		plain, byHand, withInbox := &burst{events: events}, &burst{events: events}, &burst{events: events}
 

@@ -14,7 +14,7 @@ import (
 
 // costTables are the tables and statements that the groups cost and coldstart use with one driver.
 type costTables struct {
-	db                  *sql.DB
+	db, inboxDB         *sql.DB // they differ for the driver "pipelined", whose rivals run on plain pgx
 	driver, schema      string
 	insertSQL, claimSQL string
 }
@@ -33,7 +33,14 @@ func (b bench) onCostTables(ctx context.Context, run func(costTables) error) err
 		}
 		defer db.Close()
 
-		c := costTables{db: db, driver: driver, schema: schema}
+		c := costTables{db: db, inboxDB: db, driver: driver, schema: schema}
+		if driver == pipelined {
+			if c.db, err = b.open("pgx"); err != nil {
+				return err
+			}
+			defer c.db.Close()
+		}
+
 		c.insertSQL = `INSERT INTO ` + schema + `.charges (order_id, amount) VALUES ($1, $2)`
 		c.claimSQL = `INSERT INTO ` + schema + `.seen (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
 		drop := `DROP SCHEMA ` + schema + ` CASCADE`
@@ -60,7 +67,7 @@ func (b bench) onCostTables(ctx context.Context, run func(costTables) error) err
 }
 
 func (c costTables) newInbox(ctx context.Context) (*inbox.Inbox, error) {
-	ib, err := inbox.New(c.db, dialectOf(c.db), inbox.WithTable(c.schema+".inbox"),
+	ib, err := inbox.New(c.inboxDB, dialectOf(c.db), inbox.WithTable(c.schema+".inbox"),
 		inbox.WithConsumer(func(*message.Message) string { return consumer }),
 		inbox.WithSource(func(*message.Message) string { return topic }))
 	if err != nil {

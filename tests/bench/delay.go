@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
+
+	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
 // poolSize is the number of connections in comparisons that add a round-trip time.
@@ -83,14 +85,20 @@ func (b bench) openRemote(driver string, rtt time.Duration) (db *sql.DB, err err
 		}
 
 		db = sql.OpenDB(connector)
-	case "pgx":
+	case "pgx", pipelined:
 		config, err := pgx.ParseConfig(b.addr)
 		if err != nil {
 			return nil, err
 		}
 
 		config.DialFunc = roundTrip(rtt).DialContext
-		db = stdlib.OpenDB(*config)
+
+		connector := stdlib.GetConnector(*config)
+		if driver == pipelined {
+			connector = pgxinbox.Pipelined(connector)
+		}
+
+		db = sql.OpenDB(connector)
 	default:
 		connector, err := pq.NewConnector(b.addr)
 		if err != nil {

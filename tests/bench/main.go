@@ -6,6 +6,7 @@
 // -group takes one or several of these groups, or "all":
 //
 //   - adoption: a service behind Kafka before and after the README's diff, also with the preset and with batching
+//   - connector: the same service on pgxinbox.Pipelined, beside a hand-written inbox
 //   - ordering: Inbox.AddHandler with and without an ordering key, behind Kafka
 //   - transactions: handlers with and without an inbox
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
@@ -44,6 +45,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/lib/pq"
 
+	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/bench/results"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -55,6 +57,7 @@ type benchGroup struct {
 
 var groups = []benchGroup{
 	{"adoption", adoption},
+	{"connector", connector},
 	{"ordering", ordering},
 	{"transactions", transactions},
 	{"batching", sharing},
@@ -207,6 +210,10 @@ type bench struct {
 func (b bench) open(driver string) (*sql.DB, error) {
 	if driver == "mysql" {
 		return sql.Open(driver, b.mariadb)
+	}
+
+	if driver == pipelined {
+		return pgxinbox.Open(b.addr)
 	}
 
 	return sql.Open(sqlDrivers[driver], b.addr)

@@ -58,7 +58,7 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.rows, "rows", "upkeep, steady, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
-	flags.Var(&set.rtts, "rtt", "adoption, ordering, batching, publishing, pipeline: times added to each round trip to the database")
+	flags.Var(&set.rtts, "rtt", "adoption, connector, ordering, batching, publishing, pipeline: times added to each round trip to the database")
 	flags.Var(&set.handlers, "handlers", "batching: kinds of handlers")
 	flags.IntVar(&set.prefetch, "prefetch", 512, "batching, pipeline: events in flight")
 	flags.Var(&set.brokers, "brokers", "brokers: on which")
@@ -94,7 +94,7 @@ func parse(args []string) (settings, error) {
 
 	return set, errors.Join(
 		set.groups.among("group", known),
-		set.drivers.among("drivers", words{"pq", "pgx", "mysql"}),
+		set.drivers.among("drivers", words{"pq", "pgx", pipelined, "mysql"}),
 		set.handlers.among("handlers", workloadNames()),
 		set.shapes.among("shape", shapes),
 		set.brokers.among("brokers", words{"kafka", "rabbitmq", "nats"}),

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	_ "github.com/go-sql-driver/mysql"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/bench/results"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -26,6 +28,15 @@ type engine struct {
 	create, insert string // effects
 	fills          bool   // its disk can be full
 	partitions     bool   // it has them
+}
+
+// open puts pgx behind its connector if INBOX_TEST_PIPELINED is set.
+func (e engine) open(dsn string) (*sql.DB, error) {
+	if e.driver == "pgx" && os.Getenv("INBOX_TEST_PIPELINED") != "" {
+		return pgxinbox.Open(dsn)
+	}
+
+	return sql.Open(e.driver, dsn)
 }
 
 var engines = map[string]engine{
@@ -64,7 +75,7 @@ type database struct {
 }
 
 func openDatabase(ctx context.Context, e engine, dsn string) (*database, error) {
-	pool, err := sql.Open(e.driver, dsn)
+	pool, err := e.open(dsn)
 	if err != nil {
 		return nil, err
 	}

@@ -88,7 +88,7 @@ func (spec serviceSpec) run(ctx context.Context) error {
 
 	used := engines[spec.Database]
 
-	db, err := sql.Open(used.driver, spec.DSN)
+	db, err := used.open(spec.DSN)
 	if err != nil {
 		return err
 	}

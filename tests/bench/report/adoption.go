@@ -74,6 +74,20 @@ func (g *group) presets() string {
 	})
 }
 
+// rivals returns the table of the group connector.
+func (g *group) rivals() string {
+	return g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
+		byHand, pipelined := by[results.ByHand], by[results.Pipelined]
+
+		set("Round trips: no inbox, hand-written, connector",
+			fmt.Sprintf("%.0f, %.0f, %.0f", by[results.Before].RoundTrips, byHand.RoundTrips, pipelined.RoundTrips))
+		set("Hand-written", fmt.Sprintf("%.2f", byHand.Ratio.Median))
+		set("Connector", fmt.Sprintf("**%.2f**", pipelined.Ratio.Median))
+		set("With a preset: hand-written", fmt.Sprintf("%.2f", by[results.PresetByHand].BaselineRatio.Median))
+		set("With a preset: connector", fmt.Sprintf("%.2f", by[results.PresetPipelined].BaselineRatio.Median))
+	}) + g.source()
+}
+
 func (g *group) adoptionTables(fillRow func(set func(column, text string), by map[string]results.Contestant)) string {
 	var tables []string
 

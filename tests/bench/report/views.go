@@ -28,6 +28,7 @@ var views = map[string]func(g *group) string{
 	"ratios":   func(g *group) string { return g.table() + g.source() },
 	"speedups": func(g *group) string { return g.speedups() + g.source() },
 	"changes":  (*group).changes,
+	"rivals":   (*group).rivals,
 	"presets":  (*group).presets,
 }
 

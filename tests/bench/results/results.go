@@ -73,6 +73,12 @@ const (
 	Preset        = "preset"
 	PresetAfter   = "preset, inbox"
 	PresetBatched = "preset, batched"
+
+	// The group connector adds these.
+	ByHand          = "hand-written"
+	Pipelined       = "pipelined"
+	PresetByHand    = "preset, by hand"
+	PresetPipelined = "preset, pipelined"
 )
 
 // Spread summarises the values of several rounds.

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
-var drivers = []testdb.Engine{testdb.PQ, testdb.PGX}
+var drivers = testdb.Postgres
 
 // startPostgres starts a server that only one test uses.
 func startPostgres(t *testing.T) servers.Server {

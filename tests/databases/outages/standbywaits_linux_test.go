@@ -94,7 +94,7 @@ func newStandbyWaiter(t *testing.T, primary *servers.Postgres, name string) *sta
 		require.Equal(t, id+" is committed", deliverOnce(t.Context(), handleLocally, id), true)
 	}
 
-	db := testdb.Reopen(t, testdb.PQ, primary.Addr()+"&application_name="+name, name)
+	db := testdb.Reopen(t, testdb.Postgres[0], primary.Addr()+"&application_name="+name, name)
 	db.SetMaxOpenConns(1)
 
 	ib, err := inbox.New(db.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), inbox.WithBatching(8), asBilling,

@@ -41,7 +41,7 @@ const day = 24 * time.Hour
 func forOneDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
 	t.Helper()
 
-	drivers := []testdb.Engine{testdb.PQ, testdb.PGX}
+	drivers := slices.Clone(testdb.Postgres)
 	if len(sentence)%2 == 1 {
 		slices.Reverse(drivers)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -42,7 +41,7 @@ func newService(t *testing.T, connections int32, opts ...inbox.Option) *service 
 	require.OK(t, err)
 	t.Cleanup(pool.Close)
 
-	shared := &testdb.DB{DB: stdlib.OpenDBFromPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+	shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
 	shared.SetMaxOpenConns(int(connections))
 	t.Cleanup(func() { shared.Close() })
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // An event's id begins with its kind.
@@ -80,7 +81,7 @@ func serve(spec instanceSpec) error {
 		poisonQueue = inbox.FailuresOnly(poisonQueue)
 	}
 
-	db := must(sql.Open("postgres", spec.DSN))
+	db := must(sql.Open(testdb.Postgres[0].Driver, spec.DSN))
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 

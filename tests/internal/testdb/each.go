@@ -16,8 +16,16 @@ func Included(t testing.TB, engines ...Engine) []Engine {
 	t.Helper()
 
 	return slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool {
-		return e.Dialect != inbox.SQLite && !servers.Included(t, e.Server())
+		return slices.Contains(leftOut, e) || (e.Dialect != inbox.SQLite && !servers.Included(t, e.Server()))
 	})
+}
+
+var leftOut []Engine
+
+// keepOnly leaves the other engines out of a run that tests one driver.
+func keepOnly(e Engine) {
+	leftOut = slices.DeleteFunc([]Engine{PQ, PGX, SQLite, MySQL}, func(other Engine) bool { return other == e })
+	All, Postgres, Servers = []Engine{e}, []Engine{e}, []Engine{e}
 }
 
 // Dialects returns an engine of each dialect for the case with this number. The PostgreSQL drivers take turns.

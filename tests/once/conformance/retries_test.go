@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,11 @@ func sqlState(err error) string {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {
 		return coded.SQLState()
+	}
+
+	var fields interface{ Field(name byte) string } // pgdriver
+	if errors.As(err, &fields) {
+		return fields.Field('C')
 	}
 
 	return ""
@@ -168,7 +174,7 @@ func TestRetries(t *testing.T) {
 			var last error
 
 			w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-				last = raise(msg, state)
+				last = fmt.Errorf("charging: %w", raise(msg, state)) // a pointer, which can be compared
 
 				return nil, last
 			}

@@ -131,7 +131,11 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 		}
 	}
 
-	const fewest = 10 // BEGIN, the claim, two statements and COMMIT, with their responses
+	fewest := 10 // BEGIN, the claim, two statements and COMMIT, with their responses
+	if db.Engine.IsPipelined() {
+		fewest = 8
+	}
+
 	if cuts := transfer - 1; cuts < fewest {
 		t.Errorf("%d cuts, want at least %d", cuts, fewest)
 	}

@@ -185,7 +185,7 @@ func TestOutsideHandlers(t *testing.T) {
 		require.OK(t, errorOf(conn.ExecContext(t.Context(), "INSERT INTO scratch VALUES (1)")))
 	})
 
-	on(t, []testdb.Engine{testdb.PQ}, "broken idle connections are passed over", func(t *testing.T, s *service) {
+	on(t, testdb.ExceptPgdriver(testdb.PQ), "broken idle connections are passed over", func(t *testing.T, s *service) {
 		pool := testdb.Reopen(t, s.Engine, s.DSN+"&application_name="+s.Schema, s.Schema)
 		victim := newService(t, pool)
 		pool.SetMaxOpenConns(6)

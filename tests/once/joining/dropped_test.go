@@ -17,7 +17,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox"
@@ -99,7 +98,7 @@ func TestDroppedContext(t *testing.T) {
 			sites[0].Store(nextLine())
 			_, plain := s.joined.Exec(s.insert(), "plain")
 			sites[1].Store(nextLine())
-			_, library := sqlx.NewDb(s.joined, s.Engine.Driver).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
+			_, library := sqlx.NewDb(s.joined, s.Engine.Dialect.String()).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
 
 			return cmp.Or(plain, library, s.transact(dropped, func(tx *sql.Tx) error {
 				sites[2].Store(nextLine())
@@ -355,7 +354,7 @@ func TestDroppedContextWithPgx(t *testing.T) {
 		require.OK(t, err)
 		t.Cleanup(pool.Close)
 
-		shared := &testdb.DB{DB: stdlib.OpenDBFromPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+		shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
 		t.Cleanup(func() { shared.Close() })
 		shared.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 

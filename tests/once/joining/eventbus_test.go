@@ -22,7 +22,7 @@ type orderCharged struct{ ID string }
 func TestEventBus(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.Servers, "publishes with the commit, alone and in a batch", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.ExceptPgdriver(testdb.Servers...), "publishes with the commit, alone and in a batch", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithBatching(8))
 
 		var schema wsql.SchemaAdapter = wsql.DefaultPostgreSQLSchema{GenerateMessagesTableName: db.Table}
@@ -71,7 +71,7 @@ func (s countingSchema) SelectQuery(params wsql.SelectQueryParams) (wsql.Query, 
 func TestOutboxOnTheSameDatabase(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "delivers a newer row only after the handler has ended", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.ExceptPgdriver(testdb.PQ), "delivers a newer row only after the handler has ended", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		s.SetMaxOpenConns(0) // the publisher and the subscriber share the pool
 

@@ -143,7 +143,7 @@ func TestSharedPool(t *testing.T) {
 
 	dropped := context.Background()
 
-	testdb.ForEach(t, testdb.Servers, "serves three subscribers of watermill-sql", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.ExceptPgdriver(testdb.Servers...), "serves three subscribers of watermill-sql", func(t *testing.T, db *testdb.DB) {
 		s := newCounterService(t, db, 5)
 
 		var ( // PostgreSQL's default schema would also wait for the transactions of other tests

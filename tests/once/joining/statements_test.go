@@ -28,7 +28,7 @@ func TestStatements(t *testing.T) {
 
 		defer atStartUp.Close()
 
-		mapped := sqlx.NewDb(s.joined, s.Engine.Driver)
+		mapped := sqlx.NewDb(s.joined, s.Engine.Dialect.String())
 		mapped.MapperFunc(strings.ToUpper)
 
 		s.requireAtomic(t, func(ctx context.Context) error {
@@ -143,7 +143,7 @@ func TestStatements(t *testing.T) {
 		s.RequireOnce(t)
 	})
 
-	on(t, []testdb.Engine{testdb.PQ}, "COPY", func(t *testing.T, s *service) {
+	on(t, testdb.ExceptPgdriver(testdb.PQ), "COPY", func(t *testing.T, s *service) {
 		s.requireAtomic(t, func(ctx context.Context) error {
 			return s.transact(ctx, func(tx *sql.Tx) error {
 				copying, err := tx.Prepare("COPY " + s.Table("effects") + " (event) FROM STDIN")
@@ -190,7 +190,7 @@ func TestResults(t *testing.T) {
 			blob = "bytea"
 		}
 
-		if s.Engine == testdb.PQ || s.Engine == testdb.MySQL {
+		if (s.Engine == testdb.PQ && !s.Engine.IsPgdriver()) || s.Engine == testdb.MySQL {
 			query += "; " + abc
 		}
 

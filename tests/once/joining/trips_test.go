@@ -92,7 +92,7 @@ func withoutTimer(d *timing.Durations) { d.Forget = time.Hour }
 func TestRoundTripsPerEvent(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.Servers, "alone", func(t *testing.T, db *testdb.DB) {
+	alone := func(t *testing.T, db *testdb.DB) {
 		db, line := db.ThroughWire(t)
 		db.SetTiming(t, withoutTimer)
 		s := newService(t, db, inbox.WithBatching(1))
@@ -117,25 +117,38 @@ func TestRoundTripsPerEvent(t *testing.T) {
 			return int(least)
 		}
 
+		savedBegin, statusCheck := 0, 0
+		if db.Engine.IsPipelined() {
+			savedBegin = 1
+		} else if db.Engine.IsPgdriver() { // pgdriver does not tell whether its transaction is open
+			statusCheck = 1
+		}
+
 		insert, read := s.add("a"), "SELECT count(*) FROM "+s.Table("effects")
 
 		for _, c := range []struct {
-			name              string
-			handler           func(s *service) work
-			pool, pgx, others int
+			name                                   string
+			handler                                func(s *service) work
+			pool, pipelined, pgx, others, pgdriver int
 		}{
-			{"a transaction of four statements", func(s *service) work { return s.committed(read, insert, insert, insert) }, 6, 7, 8},
-			{"a transaction of one statement", func(s *service) work { return s.committed(insert) }, 3, 4, 5},
-			{"three transactions", func(s *service) work { return script(slices.Repeat([]work{s.committed(insert)}, 3)...) }, 9, 8, 9},
-			{"no transaction", func(s *service) work { return s.direct(insert) }, 1, 4, 4},
-			{"a read before a transaction", func(s *service) work { return script(s.direct(read), s.committed(insert)) }, 4, 6, 6},
-			{"a rollback before a transaction", func(s *service) work { return script(s.rolledBack(insert), s.committed(insert)) }, 6, 6, 7},
+			{"a transaction of four statements", func(s *service) work { return s.committed(read, insert, insert, insert) }, 6, 6, 7, 8, 10},
+			{"a transaction of one statement", func(s *service) work { return s.committed(insert) }, 3, 3, 4, 5, 7},
+			{"three transactions", func(s *service) work { return script(slices.Repeat([]work{s.committed(insert)}, 3)...) }, 9, 7, 8, 9, 13},
+			{"no transaction", func(s *service) work { return s.direct(insert) }, 1, 3, 4, 4, 5},
+			{"a read before a transaction", func(s *service) work { return script(s.direct(read), s.committed(insert)) }, 4, 5, 6, 6, 8},
+			{"a rollback before a transaction", func(s *service) work { return script(s.rolledBack(insert), s.committed(insert)) }, 6, 5, 6, 7, 11},
 			{"a transaction and a message", func(s *service) work {
 				return script(s.committed(insert), func(ctx context.Context) error { return publisher.Publish("charged", newMessage(ctx)) })
-			}, 3, 5, 6},
+			}, 3, 3, 5, 6, 8},
 		} {
 			want := c.others
-			if db.Engine == testdb.PGX {
+
+			switch {
+			case db.Engine.IsPipelined():
+				want = c.pipelined
+			case db.Engine.IsPgdriver():
+				want = c.pgdriver
+			case db.Engine == testdb.PGX:
 				want = c.pgx
 			}
 
@@ -147,7 +160,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 
 		if db.Engine == testdb.PGX {
 			handler := s.ownTx(&sql.TxOptions{Isolation: sql.LevelReadCommitted}, nil, []string{insert})
-			require.Equal(t, "with an isolation level", fewest(func() error { return s.handle(t, handler) }), 4)
+			require.Equal(t, "with an isolation level", fewest(func() error { return s.handle(t, handler) }), 4-savedBegin)
 		}
 
 		withTx := fewest(func() error {
@@ -157,10 +170,12 @@ func TestRoundTripsPerEvent(t *testing.T) {
 				return errorOf(tx.ExecContext(ctx, insert))
 			})
 		})
-		require.Equal(t, "with TxFromContext", withTx, map[inbox.Dialect]int{inbox.Postgres: 4, inbox.MySQL: 7}[db.Engine.Dialect])
+		require.Equal(t, "with TxFromContext", withTx, map[inbox.Dialect]int{inbox.Postgres: 4 - savedBegin + statusCheck, inbox.MySQL: 7}[db.Engine.Dialect])
 
-		require.Equal(t, "a duplicate", fewest(func() error { return s.deliverTo(t.Context(), "known", s.committed(insert)) }), 4)
-	})
+		require.Equal(t, "a duplicate", fewest(func() error { return s.deliverTo(t.Context(), "known", s.committed(insert)) }), 4-savedBegin)
+	}
+	testdb.ForEach(t, testdb.Servers, "alone", alone)
+	testdb.ForEach(t, []testdb.Engine{testdb.Pipelined}, "alone, on the connector", alone)
 
 	testdb.ForEach(t, testdb.Servers, "for deleting published messages", func(t *testing.T, db *testdb.DB) {
 		db, line := db.ThroughWire(t)
