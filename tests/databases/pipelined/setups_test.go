@@ -156,7 +156,7 @@ func TestATracerSeesEachStatement(t *testing.T) {
 
 	require.OK(t, s.Handle("second", s.charge))
 	require.Equal(t, "an event", traced, []string{
-		"BatchQuery begin", "BatchQuery INSERT", "BatchQuery SAVEPOINT", "Query INSERT", "BatchQuery WITH", "BatchQuery commit",
+		"BatchQuery begin", "BatchQuery INSERT", "BatchQuery SAVEPOINT", "Query INSERT", "BatchQuery INSERT", "BatchQuery commit",
 	})
 
 	traced = nil
