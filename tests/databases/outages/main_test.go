@@ -23,6 +23,7 @@ import (
 
 func TestMain(m *testing.M) {
 	running.SetParallel(16) // most of the time they wait
+	testdb.LimitPools(20)
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 

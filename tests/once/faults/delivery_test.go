@@ -67,6 +67,7 @@ func (s *stage) start() process {
 	}
 
 	db := sql.OpenDB(s.connector)
+	db.SetMaxOpenConns(poolSize)
 
 	ib, err := inbox.New(db, s.db.Engine.Dialect, opts...)
 	if err != nil {

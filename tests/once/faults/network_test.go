@@ -89,6 +89,7 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 	t.Helper()
 
 	pool, line := db.ThroughWire(t)
+	pool.SetMaxOpenConns(poolSize)
 	ib := pool.New(t, inbox.WithLogger(watermill.NopLogger{}), fixture.Consumer("billing"))
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
