@@ -69,15 +69,8 @@ func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err 
 	}
 
 	until := time.Now().Add(duration)
-	consumerHash := crc32.ChecksumIEEE([]byte(consumer))
-	publishersHash := crc32.ChecksumIEEE([]byte(strings.Join(p.Publishers.Names(), "\n")))
-	lease := fmt.Sprintf("resend %08x%08x", consumerHash, publishersHash)
 
-	err = p.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) (err error) {
-		leads, err = p.DB.Upkeep.Lead(ctx, tx, lease, p.owner, duration)
-
-		return err
-	})
+	leads, err = p.lead(ctx, consumer, duration)
 	if err != nil || !leads {
 		p.skipped[consumer] = true
 
@@ -87,4 +80,27 @@ func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err 
 	p.leasedUntil[consumer] = until
 
 	return true, nil
+}
+
+// yieldLeases ends the leases of a pass that has failed, so that a process with a working publisher gets its turn.
+func (p *pass) yieldLeases(ctx context.Context) {
+	p.Save() // the next process must not repeat what this pass has published
+
+	for consumer := range p.leasedUntil {
+		_, _ = p.lead(ctx, consumer, 0) // after an error, the next pass tries again
+	}
+}
+
+func (p *pass) lead(ctx context.Context, consumer string, duration time.Duration) (leads bool, err error) {
+	consumerHash := crc32.ChecksumIEEE([]byte(consumer))
+	publishersHash := crc32.ChecksumIEEE([]byte(strings.Join(p.Publishers.Names(), "\n")))
+	lease := fmt.Sprintf("resend %08x%08x", consumerHash, publishersHash)
+
+	err = p.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) (err error) {
+		leads, err = p.DB.Upkeep.Lead(ctx, tx, lease, p.owner, duration)
+
+		return err
+	})
+
+	return leads, err
 }

@@ -16,6 +16,10 @@ const maxBlockers = 10
 
 // recovery has the first events that block a pass.
 type recovery struct {
+	// isOff is set after a pass that has ended early. Otherwise a topic that keeps failing and recovering, as under a
+	// rate limit, would keep every pass from the later rows.
+	isOff bool
+
 	blockers  []blocker
 	retryAt   time.Time
 	recovered bool
@@ -30,7 +34,7 @@ type blocker struct {
 // noteIfBlocking is called after the attempt at each row.
 func (p *pass) noteIfBlocking(shard *store.DB, row store.Waiting) {
 	r := &p.recovery
-	if len(r.blockers) == maxBlockers {
+	if r.isOff || len(r.blockers) == maxBlockers {
 		return
 	}
 

@@ -3,12 +3,14 @@ package publishing_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -28,15 +30,12 @@ func (r *returningTopic) Publish(topic string, messages ...*message.Message) err
 	return r.Invoicing.Publish(topic, messages...)
 }
 
-// The last row has another topic, so a pass that reads all rows before its next try publishes that row first.
-func TestABlockedPassTriesItsTopicAgainBeforeItHasReadAllRows(t *testing.T) {
-	t.Parallel()
-
+// leaveBacklog saves three pages of outputs for one topic, and a last output for another topic. broker must be down.
+func leaveBacklog(t *testing.T, broker message.Publisher) (_ *inbox.Inbox, ids []string) {
 	db := testdb.Open(t, testdb.Default())
 	db.SetDuration(t, "Resend", 30*time.Millisecond)
 
-	s, broker, ids := fixture.New(t, db, fixture.Consumer("billing")), new(returningTopic), running.Numbered("%03d", 301)
-	broker.Down.Store(true)
+	s, ids := fixture.New(t, db, fixture.Consumer("billing")), running.Numbered("%03d", 301)
 
 	events, err := s.Inbox.Publisher("events", broker)
 	require.OK(t, err)
@@ -50,9 +49,69 @@ func TestABlockedPassTriesItsTopicAgainBeforeItHasReadAllRows(t *testing.T) {
 	}
 
 	fixture.DeletePublished(t, s.Inbox) // saves the errors
+
+	return s.Inbox, ids
+}
+
+// A pass that reads all rows before its next try publishes the last row first.
+func TestABlockedPassTriesItsTopicAgainBeforeItHasReadAllRows(t *testing.T) {
+	t.Parallel()
+
+	broker := new(returningTopic)
+	broker.Down.Store(true)
+	ib, ids := leaveBacklog(t, broker)
+
 	broker.returns.Store(true)
-	fixture.StartUpkeep(t, s.Inbox)
+	fixture.StartUpkeep(t, ib)
 
 	require.Eventually(t, "all outputs have gone out", func() bool { return len(broker.Sent()) >= len(ids) })
 	require.Equal(t, "their order", broker.Sent(), ids)
+}
+
+func TestAProcessWithABrokenPublisherLetsAnotherResend(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "although it keeps trying", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Resend", time.Second)
+
+		sick, healthy := fixture.New(t, db, fixture.Consumer("billing")), fixture.New(t, db, fixture.Consumer("billing"))
+		fixture.NewInvoicing(t, sick.Inbox).LeaveUnsent(t, "stuck")
+		fixture.StartUpkeep(t, sick.Inbox)
+		require.Eventually(t, "a pass has failed", func() bool { return sick.Log.Count("could not publish saved messages") > 0 })
+
+		working := fixture.NewInvoicing(t, healthy.Inbox)
+		working.Send(t, "new")
+		fixture.StartUpkeep(t, healthy.Inbox)
+		require.Eventually(t, "the invoice is sent", func() bool { return slices.Contains(working.Sent(), "invoice of stuck") })
+	})
+}
+
+// throttledTopic refuses every second message of the topic "topic0".
+type throttledTopic struct {
+	fixture.Invoicing
+
+	calls atomic.Int64
+}
+
+func (r *throttledTopic) Publish(topic string, messages ...*message.Message) error {
+	if topic == "topic0" && r.calls.Add(1)%2 == 1 {
+		return fixture.ErrBrokerDown
+	}
+
+	return r.Invoicing.Publish(topic, messages...)
+}
+
+func TestAThrottledTopicDoesNotStarveALaterTopic(t *testing.T) {
+	t.Parallel()
+
+	broker := new(throttledTopic)
+	broker.Down.Store(true)
+	ib, ids := leaveBacklog(t, broker)
+
+	broker.Down.Store(false)
+	fixture.StartUpkeep(t, ib)
+
+	last := ids[len(ids)-1]
+	require.Eventually(t, "the last output has gone out", func() bool { return slices.Contains(broker.Sent(), last) })
+	require.Equal(t, "it has waited for only a few passes", slices.Index(broker.Sent(), last) < 10, true)
 }
