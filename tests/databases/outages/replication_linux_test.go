@@ -75,7 +75,8 @@ func TestNothingIsAckedBeforeTheSynchronousStandbyHasIt(t *testing.T) {
 				return true
 			}
 
-			if strings.Contains(c.name, "cancelled") { // by an operator; the other commits end with their timeouts
+			// An operator cancels the commit. The other commits end with their timeouts, for which pgdriver only hangs up.
+			if strings.Contains(c.name, "cancelled") || c.db.Engine.IsPgdriver() {
 				admin.Exec(t, "SELECT pg_cancel_backend(pid)"+stuck+" AND query_start < now() - interval '2 s'", c.name)
 			}
 

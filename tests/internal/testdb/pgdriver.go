@@ -35,6 +35,7 @@ func (translating) Open(dsn string) (driver.Conn, error) {
 		query.Set(match[1], match[2])
 	}
 
+	query.Set("client_connection_check_interval", "1s") // as docs/supported.md advises
 	query.Del("options")
 	parsed.RawQuery = query.Encode()
 

@@ -186,8 +186,15 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 		storing = append(storing, "REPLACE INTO "+db.Table("inbox_waiting")+" ")
 	}
 
-	requireSent("e1", nil, append(handling, "COMMIT")...)
-	requireSent("e2", []*message.Message{delivery("o1"), delivery("o2")}, slices.Concat(handling, storing, []string{"COMMIT"})...)
+	ending := []string{"COMMIT"}
+
+	if db.Engine.IsPgdriver() { // it writes the arguments into the text, and does not tell whether its transaction is open
+		handling[2] = strings.TrimSuffix(handling[2], "$1)")
+		ending = []string{"SELECT", "COMMIT"}
+	}
+
+	requireSent("e1", nil, slices.Concat(handling, ending)...)
+	requireSent("e2", []*message.Message{delivery("o1"), delivery("o2")}, slices.Concat(handling, storing, ending)...)
 }
 
 func testDuplicateTakesNoXID(t *testing.T, db *testdb.DB) {

@@ -26,7 +26,7 @@ func queueSchema(db *testdb.DB) wsql.SchemaAdapter {
 	}
 }
 
-// rowPublisher is an outbox for what watermill-sql does not support, as SQLite and PostgreSQL 12.
+// rowPublisher is an outbox for what watermill-sql does not support, as SQLite, pgdriver and PostgreSQL 12.
 type rowPublisher struct {
 	tx     *sql.Tx
 	insert string
@@ -56,7 +56,7 @@ func newOutbox(t testing.TB, db *testdb.DB, topic string) (table string, publish
 		payload, values = "BYTEA", "($1, $2)"
 	}
 
-	if db.Engine.Dialect != inbox.Postgres || db.Int(t, "SHOW server_version_num") < 130000 {
+	if db.Engine.Dialect != inbox.Postgres || db.Engine.IsPgdriver() || db.Int(t, "SHOW server_version_num") < 130000 {
 		db.Exec(t, "CREATE TABLE "+table+" (uuid TEXT, payload "+payload+")")
 
 		return table, func(tx *sql.Tx) (message.Publisher, error) {

@@ -215,7 +215,7 @@ func TestSlowHandler(t *testing.T) {
 		s.RequireOnce(t, "abc")
 	})
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "is not pinged during a COPY", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.ExceptPgdriver(testdb.PQ), "is not pinged during a COPY", func(t *testing.T, db *testdb.DB) {
 		s := newImpatientService(t, db)
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {

@@ -364,7 +364,13 @@ func TestSavedRoundTripsChangeNoResult(t *testing.T) {
 		require.OK(t, s.handle(t, script(script(slices.Repeat([]work{s.committed(s.add("a"))}, 20)...), func(ctx context.Context) error {
 			return s.joined.QueryRowContext(ctx, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'").Scan(&locks)
 		})))
-		require.Equal(t, "locks of the transaction and the last savepoint", locks, 2)
+
+		want := 2
+		if s.Engine.IsPgdriver() { // each savepoint is released at once
+			want = 1
+		}
+
+		require.Equal(t, "locks of the transaction and the last savepoint", locks, want)
 	})
 
 	on(t, postgres, "a failed claim calls no handler", func(t *testing.T, s *service) {
