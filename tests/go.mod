@@ -26,6 +26,7 @@ require (
 	github.com/redis/go-redis/v9 v9.12.1
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
+	github.com/uptrace/bun/driver/pgdriver v1.3.0
 	github.com/watermill-inbox/inbox v1.999.0
 	github.com/watermill-inbox/inbox/brokers/amqp v1.999.0
 	github.com/watermill-inbox/inbox/brokers/kafka v1.999.0
@@ -60,7 +61,6 @@ require (
 	github.com/spf13/pflag v1.0.10 // indirect
 	github.com/tmthrgd/go-hex v0.0.0-20190904060850-447a3041c3bc // indirect
 	github.com/uptrace/bun v1.3.0 // indirect
-	github.com/uptrace/bun/driver/pgdriver v1.3.0 // indirect
 	github.com/vmihailenco/msgpack/v5 v5.4.1 // indirect
 	github.com/vmihailenco/tagparser/v2 v2.0.0 // indirect
 	github.com/watermill-inbox/inbox/archive v1.999.0 // indirect

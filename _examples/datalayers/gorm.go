@@ -21,9 +21,9 @@ type gormCharge struct {
 // TableName tells GORM the name of the table.
 func (gormCharge) TableName() string { return "charges" }
 
-// JoinGORM opens orm again on the inbox, whose pool must be orm.DB(). The settings of the pool, of the dialector and of
-// GORM stay as they are.
-func JoinGORM(orm *gorm.DB, ib *inbox.Inbox) (*gorm.DB, error) {
+// JoinGORM opens orm again on the inbox, whose pool must be orm.DB(). The pool and the dialector keep their settings.
+// config must be a new value, because orm.Config keeps the statements that were prepared on the pool.
+func JoinGORM(orm *gorm.DB, ib *inbox.Inbox, config *gorm.Config) (*gorm.DB, error) {
 	switch dialector := orm.Dialector.(type) {
 	case *postgres.Dialector:
 		dialector.Conn = ib.DB()
@@ -33,7 +33,7 @@ func JoinGORM(orm *gorm.DB, ib *inbox.Inbox) (*gorm.DB, error) {
 		return nil, fmt.Errorf("add a case for %T", dialector)
 	}
 
-	return gorm.Open(orm.Dialector, orm.Config)
+	return gorm.Open(orm.Dialector, config)
 }
 
 // ChargeWithGORM takes the result of JoinGORM. Without WithContext, a query cannot join.

@@ -111,23 +111,25 @@ func gormOnMySQL(t *testing.T, dsn string) stack {
 }
 
 func gormStack(t *testing.T, dialector gorm.Dialector) stack {
-	orm, err := gorm.Open(dialector, &gorm.Config{
-		PrepareStmt: true, NamingStrategy: schema.NamingStrategy{TablePrefix: "shop_", SingularTable: true},
-	})
+	newConfig := func() *gorm.Config {
+		return &gorm.Config{NamingStrategy: schema.NamingStrategy{TablePrefix: "shop_", SingularTable: true}}
+	}
+
+	orm, err := gorm.Open(dialector, newConfig())
 	check(t, err)
 
 	pool, err := orm.DB()
 	check(t, err)
 
 	return stack{pool, func(ib *inbox.Inbox) {
-		orm, err = JoinGORM(orm, ib)
+		orm, err = JoinGORM(orm, ib, newConfig())
 		check(t, err)
 	}, func(ctx context.Context) (string, error) {
 		var noon time.Time
 
 		err := errors.Join(
 			orm.WithContext(ctx).Raw("SELECT TIMESTAMP '2026-01-01 12:00:00'").Scan(&noon).Error,
-			orm.WithContext(ctx).Create(&gormCharge{OrderID: "4711", Cents: 995}).Error)
+			orm.Session(&gorm.Session{Context: ctx, PrepareStmt: true, SkipDefaultTransaction: true}).Create(&gormCharge{OrderID: "4711", Cents: 995}).Error)
 		text := orm.DataTypeOf(&schema.Field{DataType: schema.String})
 
 		return fmt.Sprint(noon.UTC().Format("15:04 "), orm.NamingStrategy.TableName("Order"), " ", text), err
@@ -234,7 +236,7 @@ func TestSettingsOnThePoolApplyToWebRequests(t *testing.T) {
 	orm, err := gorm.Open(gormpostgres.New(gormpostgres.Config{Conn: pool}))
 	check(t, err)
 
-	orm, err = JoinGORM(orm, newInboxOn(t, pool, db))
+	orm, err = JoinGORM(orm, newInboxOn(t, pool, db), &gorm.Config{})
 	check(t, err)
 
 	for range 20 {

@@ -51,8 +51,8 @@ func compareRereader(ctx context.Context, b bench, driver string, rtt time.Durat
 	}
 
 	plain, plainErr := rereader.on(l, l.db, l.route.publisher)
-	alone, aloneErr := rereader.behindInbox(l)
-	batched, batchedErr := rereader.behindInbox(l, inbox.WithBatching(256))
+	alone, aloneErr := rereader.behindInbox(l, l.db)
+	batched, batchedErr := rereader.behindInbox(l, l.db, inbox.WithBatching(256))
 
 	if err := firstOf(plainErr, aloneErr, batchedErr); err != nil {
 		return err

@@ -21,12 +21,12 @@ func openGORM(dsn string) (*gorm.DB, error) {
 		return nil, err
 	}
 
-	zone, err := time.LoadLocation(config.RuntimeParams["TimeZone"])
-	if err != nil {
-		return nil, err
-	}
-
 	inZone := stdlib.OptionAfterConnect(func(_ context.Context, conn *pgx.Conn) error {
+		zone, err := time.LoadLocation(conn.PgConn().ParameterStatus("TimeZone"))
+		if err != nil {
+			return err
+		}
+
 		codec := &pgtype.TimestampCodec{ScanLocation: zone}
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: codec})
 

@@ -214,4 +214,5 @@ func TestGORMKeepsItsTimeZone(t *testing.T) {
 
 	require.Equal(t, "on GORM's own pool", readNoon(gorm.Open(postgres.Open(dsn))), "04:00 04:00")
 	require.Equal(t, "on the connector", readNoon(openGORM(dsn)), "04:00 04:00")
+	require.Equal(t, "in lower case", readNoon(openGORM(strings.Replace(dsn, "TimeZone", "timezone", 1))), "04:00 04:00")
 }
