@@ -239,7 +239,7 @@ func (h *handlers) chargeQuietly(msg *message.Message) error {
 	if err != nil && ctx.Err() != nil {
 		slog.Info("cannot charge", "error", err)
 
-		return nil
+		return nil //nolint:nilerr // the behaviour under test
 	}
 
 	return err
