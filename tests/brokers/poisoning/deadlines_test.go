@@ -82,7 +82,7 @@ func TestWebhooksThatWaitForThePoolAreNotPoisoned(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 
-	caller, ids := &http.Client{Timeout: 3 * time.Second}, running.Numbered("order-%d", 60)
+	caller, ids := &http.Client{Timeout: 3 * time.Second}, running.Numbered("order-%d", 90) // the last wait for over three deadlines
 
 	require.OK(t, running.Concurrently(len(ids), func(i int) error {
 		for began := time.Now(); time.Since(began) < require.Patience; {
