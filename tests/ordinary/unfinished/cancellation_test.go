@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -170,4 +171,43 @@ func TestANackedMessageIsRestored(t *testing.T) {
 		return nil
 	}))
 	require.Equal(t, "the payload", string(msg.Payload), "encoded")
+}
+
+func TestACancelledBacklogThatWaitsForThePool(t *testing.T) {
+	t.Parallel()
+
+	const backlog = 10
+
+	none := func(h message.HandlerFunc) message.HandlerFunc { return h }
+
+	for name, c := range map[string]struct {
+		front   message.HandlerMiddleware
+		handled int
+	}{
+		"shares one grace period if it comes again": {inbox.FailuresOnly(none), 1},
+		"is otherwise handled":                      {none, backlog},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			synctest.Test(t, func(t *testing.T) {
+				s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"))
+				h := c.front(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+					<-time.After(2 * time.Second)
+
+					return nil, s.Write(msg.Context(), msg.UUID)
+				}))
+
+				ctx, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(time.Millisecond, cancel)
+
+				_ = running.Concurrently(backlog, func(i int) error {
+					_, err := h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
+
+					return err
+				})
+				require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
+			})
+		})
+	}
 }
