@@ -54,7 +54,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 	}, {
 		name:    "opening sqlx on ib.DB",
 		page:    "docs/data-layers.md",
-		quotes:  []string{"`sqlx.NewDb(ib.DB(),"},
+		quotes:  []string{"`db.DB = ib.DB()`"},
 		run:     chargeWithSqlx,
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
@@ -64,13 +64,13 @@ func TestTheHandlersTransaction(t *testing.T) {
 func chargeWithSqlx(_ *testing.T, s *shop) string {
 	s.open()
 
-	db := s.pool.DB
+	drivers := map[testdb.Engine]string{testdb.PQ: "postgres", testdb.MySQL: "mysql", testdb.SQLite: "sqlite"}
+
+	repo := sqlx.NewDb(s.pool.DB, drivers[s.db.Engine])
 	if s.follows {
-		db = s.ib.DB()
+		repo.DB = s.ib.DB()
 	}
 
-	drivers := map[testdb.Engine]string{testdb.PQ: "postgres", testdb.MySQL: "mysql", testdb.SQLite: "sqlite"}
-	repo := sqlx.NewDb(db, drivers[s.db.Engine])
 	insert := "INSERT INTO " + s.db.Table("effects") + " (event) VALUES (:order)"
 
 	return s.runLayersDay(func(ctx context.Context, order string) error {
