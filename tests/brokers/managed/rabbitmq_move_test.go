@@ -46,3 +46,37 @@ func TestMovingToANewRabbitMQQueue(t *testing.T) {
 	db.RequireOnce(t, "old queue", "both queues", "new queue")
 	logged.requireNoErrors(t)
 }
+
+// The test follows rabbitmq-requeued in docs/warnings.md. That line appears only after 25 minutes, so the test shows
+// the loss that it warns of: the old queue keeps its delivery limit under the preset.
+func TestThePresetKeepsAFailingMessageOnlyInANewRabbitMQQueue(t *testing.T) {
+	t.Parallel()
+
+	const limit = 2
+
+	r := sharedRabbit(t)
+	r.provision(amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": limit, "x-single-active-consumer": true})
+
+	logged := newLog(t)
+	moved, err := amqp.NewDurableSubscriber(r.url, "billing2", oneKey(), amqp.WithLogger(logged))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, moved.Close()) })
+
+	oldQueue := subscribe(t, r.subscriber(r.url, oneKey()), r.topic)
+	newQueue := subscribe(t, moved, r.topic)
+
+	r.publish("failing")
+	r.publish("next")
+
+	for range limit + 1 {
+		require.Await(t, "an attempt in the old queue", oldQueue).Nack()
+		require.Await(t, "an attempt in the new queue", newQueue).Nack()
+	}
+
+	requireNext(t, oldQueue, "next")
+	r.log.await(t, "ERROR", "delivery limit")
+
+	requireNext(t, newQueue, "failing")
+	requireNext(t, newQueue, "next")
+	logged.requireNoErrors(t)
+}

@@ -45,3 +45,65 @@ func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 	require.OK(t, poison(pub, "kept"))
 	requireNext(t, subscribe(t, sub, r.topic), "kept")
 }
+
+// The test follows the advice on watermill-amqp in docs/getting-started.md.
+func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
+	t.Parallel()
+
+	for name, follows := range map[string]bool{"the handler's subscriber": false, "a second subscriber": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			r, poisonTopic := sharedRabbit(t), uniqueName()
+			pub, sub := r.withFixedQueue(r.queue)
+
+			initializer := sub
+			if follows {
+				_, initializer = r.withFixedQueue(r.queue + "_poison")
+			}
+
+			require.OK(t, initializer.SubscribeInitialize(poisonTopic))
+
+			orders := subscribe(t, sub, r.topic)
+			require.OK(t, pub.Publish(r.topic, message.NewMessage("bad", nil)))
+
+			poisonQueue, err := middleware.PoisonQueue(pub, poisonTopic)
+			require.OK(t, err)
+
+			fail := func(*message.Message) ([]*message.Message, error) { return nil, errors.New("a bad event") }
+			bad := require.Await(t, "the bad event", orders)
+			_, err = poisonQueue(fail)(bad)
+			require.OK(t, err)
+			bad.Ack()
+
+			// The server has confirmed the poisoned message, so in a shared queue it precedes this event.
+			require.OK(t, pub.Publish(r.topic, message.NewMessage("good", nil)))
+
+			if follows {
+				requireNext(t, subscribe(t, initializer, poisonTopic), "bad")
+			} else {
+				requireNext(t, orders, "bad")
+			}
+
+			requireNext(t, orders, "good")
+		})
+	}
+}
+
+// withFixedQueue returns Watermill's publisher and subscriber, with one queue name for all topics.
+func (r *rabbit) withFixedQueue(queue string) (*wmamqp.Publisher, *wmamqp.Subscriber) {
+	r.t.Helper()
+
+	config := wmamqp.NewDurablePubSubConfig(r.url, wmamqp.GenerateQueueNameConstant(queue))
+	config.Publish.ConfirmDelivery = true
+
+	pub, err := wmamqp.NewPublisher(config, r.log)
+	require.OK(r.t, err)
+	r.t.Cleanup(func() { require.OK(r.t, pub.Close()) })
+
+	sub, err := wmamqp.NewSubscriber(config, r.log)
+	require.OK(r.t, err)
+	r.t.Cleanup(func() { require.OK(r.t, sub.Close()) })
+
+	return pub, sub
+}
