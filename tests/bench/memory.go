@@ -38,15 +38,18 @@ func memory(ctx context.Context, b bench) error {
 
 	fmt.Printf("\n%-46s %8s %8s\n", "Peak heap, including garbage", "events", "MB")
 
-	for _, factor := range []int{1, 10} {
-		if err := largeDeadLetters(ctx, db, factor*letters); err != nil {
-			return err
-		}
-
-		for _, o := range outputs {
+	// Small messages come first, because the pool's connections keep the buffers of large messages.
+	for _, o := range outputs {
+		for _, factor := range []int{1, 10} {
 			if err := refusedOutputs(ctx, db, factor*o.events, o.bytes); err != nil {
 				return err
 			}
+		}
+	}
+
+	for _, factor := range []int{1, 10} {
+		if err := largeDeadLetters(ctx, db, factor*letters); err != nil {
+			return err
 		}
 	}
 
