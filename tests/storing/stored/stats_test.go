@@ -111,7 +111,7 @@ func TestStats(t *testing.T) {
 		p.store(t, "e1")
 
 		msg := p.next(t)
-		require.ErrorIs(t, inbox.RetryAfter(msg.Context(), time.Hour, errBroken), errBroken)
+		require.ErrorIs(t, inbox.RetryAfter(msg.Context(), 10*time.Minute, errBroken), errBroken)
 		msg.Nack()
 		awaitRelease(t, db, "e1")
 
