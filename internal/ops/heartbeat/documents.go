@@ -16,9 +16,9 @@ import (
 // document is a value that is stored as JSON in notes, which are named rows of the upkeep table. A row's text is
 // limited, so a document is split into numbered rows, such as "heartbeat of process abc #0000" and "… #0001".
 //
-// Each process has a Beat, which only that process writes. The other three types are the consumers' documents, which
-// all processes share, and change only after lockDocuments. Other versions of the library read all four types, so
-// fields may only be added.
+// Each process has a Beat, which only that process and [Erase] write. The other three types are the consumers'
+// documents, which all processes share, and change only after lockDocuments. Other versions of the library read all
+// four types, so fields may only be added.
 type document interface {
 	Beat | history | entry | Mark
 }
@@ -40,6 +40,9 @@ func rowName(prefix, consumer string) string {
 	return fmt.Sprintf("%s%x", prefix, hash[:8])
 }
 
+// numbered returns the name of one of a document's rows.
+func numbered(name string, row int) string { return fmt.Sprintf("%s #%04d", name, row) }
+
 // rowSize is the most text that one row can hold. The limit comes from the column's size on MySQL.
 const rowSize = 2000
 
@@ -59,7 +62,7 @@ func encode[T document](name string, value T) (rows []store.Note) {
 	}
 
 	for part := range slices.Chunk(text, rowSize) {
-		rows = append(rows, store.Note{Name: fmt.Sprintf("%s #%04d", name, len(rows)), Text: string(part)})
+		rows = append(rows, store.Note{Name: numbered(name, len(rows)), Text: string(part)})
 	}
 
 	return rows

@@ -139,6 +139,66 @@ func TestAnErasureRequest(t *testing.T) {
 	})
 }
 
+func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
+	t.Parallel()
+
+	// The error is so long that a heartbeat needs several rows.
+	fail := func(t *testing.T, s *station, id string) {
+		t.Helper()
+
+		cause := errors.New(strings.Repeat("no mailbox for "+id+"@example.com; ", 30))
+		require.ErrorIs(t, fixture.Handle(s.ib, message.NewMessage(id, nil), func(context.Context) error { return cause }), cause)
+	}
+
+	testdb.ForEach(t, allDialects, "lasts in a running process", func(t *testing.T, db *testdb.DB) {
+		s, stop := startMiddlewareAlone(t, db)
+		for _, id := range []string{"unlisted", "e1", "e2", "e3", "e4", "ann"} {
+			fail(t, s, id)
+		}
+
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
+
+		_, err := newStation(t, db).ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "unlisted"}))
+		require.OK(t, err)
+
+		args := []string{"erase", "ann", "--consumer=billing", "--source=orders", "--yes"}
+		out, _ := s.run(t, done, args...)
+		requireLine(t, out, "1 erased")
+		requireLacks(t, s.dump(t), "ann@")
+
+		stop() // writes another heartbeat
+		requireLacks(t, s.dump(t), "ann@")
+		requireLacks(t, s.dump(t), "unlisted@")
+		requireHas(t, s.dump(t), "e1@", "e4@")
+
+		_, complaint := s.run(t, negative, args...)
+		requireLacks(t, complaint, "--")
+	})
+
+	testdb.ForEach(t, allDialects, "follows the search's advice for an ended process", func(t *testing.T, db *testdb.DB) {
+		s, stop := startMiddlewareAlone(t, db)
+		ids := []string{"e1", "unprintable\x01e2", "e3"}
+
+		for _, id := range ids {
+			fail(t, s, id)
+		}
+
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "e3@") })
+		stop()
+
+		for _, text := range []string{"e1@", "e2@", "e3@"} {
+			_, note := s.run(t, negative, "search", text)
+			requireHas(t, note, "run: inbox erase")
+
+			_, command, _ := strings.Cut(note, "run: inbox ")
+			command, _, _ = strings.Cut(command, "\n")
+			s.run(t, done, strings.Fields(command)...)
+		}
+
+		requireLacks(t, s.dump(t), "example.com")
+	})
+}
+
 func TestErasingAPoisonedEvent(t *testing.T) {
 	t.Parallel()
 
