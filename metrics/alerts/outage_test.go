@@ -99,7 +99,7 @@ func runOutage(t *testing.T, events traffic) (ages []string) {
 	var handler sync.WaitGroup
 
 	defer handler.Wait()
-	defer sub.Close()
+	defer func() { requireOK(t, sub.Close()) }()
 
 	handler.Go(func() { events.handle(ib, delivered) })
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/go-chi/chi"
+	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -196,16 +197,19 @@ func TestThePlainPoisonQueueKeepsAStoppedEventOnCoreNATS(t *testing.T) {
 	t.Parallel()
 
 	topic, core := "orders-"+watermill.NewShortUUID(), wmnats.JetStreamConfig{Disabled: true}
-	url := servers.Addr(t, "nats")
 
-	sub, err := wmnats.NewSubscriber(wmnats.SubscriberConfig{
-		URL: url, JetStream: core, AckWaitTimeout: time.Second, NatsOptions: watermillnats.Patiently,
+	// Subscribe does not wait for the server, so a message from another connection could arrive first, and be dropped.
+	conn, err := nats.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	sub, err := wmnats.NewSubscriberWithNatsConn(conn, wmnats.SubscriberSubscriptionConfig{JetStream: core, AckWaitTimeout: time.Second}, nil)
+	require.OK(t, err)
+
+	pub, err := wmnats.NewPublisherWithNatsConn(conn, wmnats.PublisherPublishConfig{
+		JetStream: core, Marshaler: &wmnats.NATSMarshaler{}, SubjectCalculator: wmnats.DefaultSubjectCalculator,
 	}, nil)
 	require.OK(t, err)
-
-	pub, err := wmnats.NewPublisher(wmnats.PublisherConfig{URL: url, JetStream: core, NatsOptions: watermillnats.Patiently}, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
 
 	poisoned := startHanging(t, sub, topic, nil, func(poisonQueue message.HandlerMiddleware) []message.HandlerMiddleware {
 		return []message.HandlerMiddleware{poisonQueue}

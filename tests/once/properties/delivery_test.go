@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -32,6 +33,7 @@ const (
 	failsWithOutputs
 	panics
 	skips
+	nacks
 	obeysCancellation
 	swallowsSQLError
 	outcomes
@@ -40,7 +42,7 @@ const (
 func (o outcome) String() string {
 	return [...]string{
 		"succeeds", "returns outputs", "ignores cancellation", "undoes a savepoint", "commits itself", "rolls back itself", "fails",
-		"fails with outputs", "panics", "skips", "obeys cancellation", "swallows an SQL error",
+		"fails with outputs", "panics", "skips", "nacks", "obeys cancellation", "swallows an SQL error",
 	}[o]
 }
 
@@ -75,7 +77,9 @@ func (d *delivery) run(m *machine) {
 	msg.Metadata.Set("consumer", consumers[d.event.consumer])
 
 	if d.outcome == ignoresCancellation || d.outcome == obeysCancellation {
-		ctx, cancel := context.WithCancel(context.Background())
+		// A middleware cancels, behind the plugin. A subscriber's cancellation has a grace period, and is in the model of
+		// storing/combinations.
+		ctx, cancel := context.WithCancel(context.WithValue(msg.Context(), routed.OutermostKey{}, msg.Context()))
 		cancel()
 		msg.SetContext(ctx)
 	}
@@ -135,6 +139,8 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 		panic(errHandler)
 	case skips:
 		return out, fmt.Errorf("not for me: %w", inbox.ErrSkip)
+	case nacks:
+		msg.Nack()
 	case obeysCancellation:
 		return nil, ctx.Err()
 	case swallowsSQLError:

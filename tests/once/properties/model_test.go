@@ -108,7 +108,7 @@ func (d *delivery) check(stored []string) error {
 		ok = errors.Is(d.err, errHandler) && d.panicked == nil
 	case panics:
 		ok = d.panicked == any(errHandler)
-	case skips:
+	case skips, nacks:
 		ok = d.err == nil && d.panicked == nil
 	case obeysCancellation:
 		ok = errors.Is(d.err, context.Canceled) && d.panicked == nil

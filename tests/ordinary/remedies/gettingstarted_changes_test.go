@@ -114,9 +114,9 @@ func TestGettingStartedChanges(t *testing.T) {
 		name:    "publishing an optional message",
 		page:    "docs/getting-started.md",
 		quotes:  []string{"Publish an optional message."},
-		run:     guideOptionalMessage,
-		problem: "8 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		run:     publishOptionalOutput,
+		problem: allOnce + ", 8 waiting",
+		want:    allOnce + ", 0 waiting",
 	}, {
 		name:    "waiting without a transaction",
 		page:    "docs/getting-started.md",
@@ -357,31 +357,6 @@ func guideDelayedCopy(t *testing.T, s *shop) string {
 	s.deliver(copies...)
 
 	return s.summary()
-}
-
-func guideOptionalMessage(_ *testing.T, s *shop) string {
-	s.broker.check = func(topic string, _ *message.Message) error {
-		if topic == "analytics" {
-			return errors.New("no such topic")
-		}
-
-		return nil
-	}
-	s.open()
-
-	return guideDay(s, func(msg *message.Message) error {
-		publish := func(ctx context.Context) {
-			_ = s.events.Publish("analytics", message.NewMessageWithContext(ctx, watermill.NewUUID(), msg.Payload))
-		}
-
-		if s.follows {
-			inbox.AfterCommit(msg.Context(), publish)
-		} else {
-			publish(msg.Context())
-		}
-
-		return s.charge(msg)
-	})
 }
 
 func guideSlowCall(t *testing.T, s *shop) string {
