@@ -16,7 +16,7 @@ import (
 // document is a value that is stored as JSON in notes, which are named rows of the upkeep table. A row's text is
 // limited, so a document is split into numbered rows, such as "heartbeat of process abc #0000" and "… #0001".
 //
-// Each process has a Beat, which only that process and [Erase] write. The other three types are the consumers'
+// Each process has a Beat, which only that process and erasures write. The other three types are the consumers'
 // documents, which all processes share, and change only after lockDocuments. Other versions of the library read all
 // four types, so fields may only be added.
 type document interface {

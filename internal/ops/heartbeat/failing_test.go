@@ -50,21 +50,6 @@ func TestAnEventThatStopsComingIsNoLongerExpected(t *testing.T) {
 	})
 }
 
-func TestAnErasureOfTooManyKeysCoversAllEvents(t *testing.T) {
-	t.Parallel()
-
-	var f Failures
-
-	fail(&f, 1)
-
-	full := erasure{}.with(make([]identity.Key, maxErased))
-	f.erase(full)
-	requireFirst(t, &f, "e1: 1 in 0s, expected: true")
-
-	f.erase(full.with([]identity.Key{{2}}).with([]identity.Key{{3}}))
-	requireFirst(t, &f, "none")
-}
-
 func TestASlowRedeliveryStaysExpected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

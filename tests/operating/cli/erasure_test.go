@@ -5,10 +5,12 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -173,6 +175,73 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		_, complaint := s.run(t, negative, args...)
 		requireLacks(t, complaint, "--")
+	})
+
+	// startFailing returns a process whose heartbeat has a full list.
+	startFailing := func(t *testing.T, db *testdb.DB) (s *station, stop func()) {
+		t.Helper()
+
+		s, stop = startMiddlewareAlone(t, db)
+		for _, id := range []string{"e1", "e2", "e3", "e4", "e5"} {
+			fail(t, s, id)
+		}
+
+		require.Eventually(t, "the errors are reported", func() bool { return strings.Contains(s.dump(t), "e5@") })
+
+		return s, stop
+	}
+	key := func(id string) inbox.Key {
+		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
+	}
+
+	testdb.ForEach(t, allDialects, "spares other events however many keys it has", func(t *testing.T, db *testdb.DB) {
+		s, stop := startFailing(t, db)
+
+		var keys []inbox.Key
+		for i := range 501 {
+			keys = append(keys, key(fmt.Sprint("other", i)))
+		}
+
+		_, err := s.ib.Erase(t.Context(), append(keys, key("e1"))...)
+		require.OK(t, err)
+		stop()
+
+		processes, err := s.ib.Processes(t.Context())
+		require.OK(t, err)
+		require.Equal(t, "failing events", len(processes[0].Failing), 4)
+		requireLacks(t, s.dump(t), "e1@")
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "needs a frozen process only for its own errors", func(t *testing.T, db *testdb.DB) {
+		s, _ := startFailing(t, db)
+		s.deliver(t, "processed")
+
+		table := db.Table("inbox_upkeep")
+		row := db.Lines(t, "SELECT duty FROM "+table+" WHERE duty LIKE 'heartbeat of process%0000'")[0]
+
+		frozen, err := db.BeginTx(t.Context(), nil)
+		require.OK(t, err)
+		require.OK(t, frozen.QueryRow("SELECT duty FROM "+table+" WHERE duty = '"+row+"' FOR UPDATE").Scan(&row))
+
+		for id, fails := range map[string]bool{"processed": false, "unknown": false, "e1": true} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			_, err := s.ib.Erase(ctx, key(id))
+
+			cancel()
+			require.Equal(t, fmt.Sprintf("erasing %s fails (%v)", id, err), err != nil, fails)
+		}
+
+		require.OK(t, frozen.Rollback())
+	})
+
+	testdb.ForEach(t, allDialects, "leaves no error of an event that is no longer listed", func(t *testing.T, db *testdb.DB) {
+		s, stop := startFailing(t, db)
+		for _, id := range []string{"e1", "e2", "e3", "e4", "e5"} {
+			s.deliver(t, id)
+		}
+
+		stop()
+		requireLacks(t, s.dump(t), "example.com")
 	})
 
 	testdb.ForEach(t, allDialects, "follows the search's advice for an ended process", func(t *testing.T, db *testdb.DB) {
