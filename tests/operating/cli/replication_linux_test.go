@@ -49,9 +49,9 @@ func TestLogicalReplicationContinuesAfterPartitioning(t *testing.T) {
 	s.run(t, done, "migrate", "--partitioning=24h")
 	replicate("without a time", 2)
 
-	// The day of the conversion can stay in the default partition.
-	tomorrow := time.Now().Add(24 * time.Hour).UnixMilli()
-	timed := fmt.Sprintf("%08x-%04x-7000-8000-000000000001", tomorrow>>16, tomorrow&0xffff)
+	// The day of the conversion can stay in the default partition, and so can a day that begins within two hours.
+	later := time.Now().Add(48 * time.Hour).UnixMilli()
+	timed := fmt.Sprintf("%08x-%04x-7000-8000-000000000001", later>>16, later&0xffff)
 	replicate(timed, 3)
 
 	partition := s.Lines(t, "SELECT tableoid::regclass::text FROM inbox WHERE event_id = '"+timed+"'")[0]
