@@ -18,13 +18,23 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
+
+// unlessBatching leaves a test out of `.ci/run batching`. Its handlers wait for each other, which WithBatching forbids.
+func unlessBatching(engines []testdb.Engine) []testdb.Engine {
+	if running.Batching() != nil {
+		return nil
+	}
+
+	return engines
+}
 
 func TestLimitOfDB(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.Servers, "does not block the holder of a hot row", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, unlessBatching(testdb.Servers), "does not block the holder of a hot row", func(t *testing.T, db *testdb.DB) {
 		s := newCounterService(t, db, 8)
 		s.joined.SetMaxOpenConns(5)
 
@@ -103,7 +113,7 @@ func TestFullPool(t *testing.T) {
 			"its connection (the pool has 1)")
 	})
 
-	testdb.ForEach(t, engines, "is named if handlers wait for a further handler", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, unlessBatching(engines), "is named if handlers wait for a further handler", func(t *testing.T, db *testdb.DB) {
 		s := newWatchedService(t, db, 3, time.Minute)
 
 		require.OK(t, errors.Join(s.handleMany(t, 3, func(context.Context) error {
