@@ -1,3 +1,5 @@
+//go:build incidents
+
 package alerts_test
 
 import (
