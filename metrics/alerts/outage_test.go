@@ -1,5 +1,3 @@
-//go:build incidents
-
 package alerts_test
 
 import (
@@ -86,6 +84,10 @@ func runOutage(t *testing.T, events traffic) (ages []string) {
 	requireOK(t, err)
 
 	defer db.Close()
+
+	// A second connection would wait for SQLite's write lock on the fake clock. That clock stops for good if another
+	// writer waits for the inbox's mutex meanwhile.
+	db.SetMaxOpenConns(1)
 
 	ib, err := inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}))
 	requireOK(t, err)
