@@ -128,6 +128,14 @@ func (r *report) endTest(e event, t *test) {
 		r.count(t)
 	}
 
+	// go test attributes a crash, or the stacks after a SIGQUIT, to the parallel test that has ended last. Keep the
+	// lines after the test's verdict for its package.
+	if t.result != "fail" {
+		_, verdict, _ := strings.Cut(t.output.String(), "--- "+strings.ToUpper(t.result)+": ")
+		_, later, _ := strings.Cut(verdict, "\n")
+		r.suites[e.Package].get("").output.WriteString(later)
+	}
+
 	t.output.Reset()
 }
 

@@ -33,6 +33,7 @@ func TestReportShowsTheCauseOfAFailure(t *testing.T) {
 	for name, c := range map[string]struct{ pattern, flag, cause, lastLine string }{
 		"subtest":        {"Unit|Failure", "-short", "wrong balance", "1 passed, 1 failed"},
 		"panic":          {"Panic", "-short", "panic: broken handler", "0 passed, 1 failed"},
+		"late crash":     {"LateCrash", "-short", "panic: broken worker", "1 passed, 1 failed"},
 		"compiler error": {"Unit", "-tags=broken", "undefined: missing", "0 passed, 1 failed"},
 		"no test":        {"Omitted", "-short", "no test has run", "0 passed, 1 failed"},
 	} {

@@ -23,3 +23,13 @@ func TestPanic(*testing.T) {
 
 	select {}
 }
+
+// go test attributes this crash to the parallel subtest, which has passed.
+func TestLateCrash(t *testing.T) {
+	t.Run("child", func(t *testing.T) { t.Parallel() })
+	t.Cleanup(func() {
+		go func() { panic("broken worker") }()
+
+		select {}
+	})
+}
