@@ -144,6 +144,10 @@ func TestAnErasureRequest(t *testing.T) {
 func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 	t.Parallel()
 
+	key := func(id string) inbox.Key {
+		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
+	}
+
 	// The error is so long that a heartbeat needs several rows.
 	fail := func(t *testing.T, s *station, id string) {
 		t.Helper()
@@ -160,7 +164,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
 
-		_, err := newStation(t, db).ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "unlisted"}))
+		_, err := newStation(t, db).ib.Erase(t.Context(), key("unlisted"))
 		require.OK(t, err)
 
 		args := []string{"erase", "ann", "--consumer=billing", "--source=orders", "--yes"}
@@ -177,6 +181,24 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		requireLacks(t, complaint, "--")
 	})
 
+	testdb.ForEach(t, allDialects, "is advised if the id names another consumer's record", func(t *testing.T, db *testdb.DB) {
+		s, stop := startMiddlewareAlone(t, db)
+		fail(t, s, "ann")
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
+		stop()
+
+		mailer := newStation(t, db, fixture.Consumer("mailer"))
+		mailer.broken = false
+		mailer.deliver(t, "ann")
+
+		_, complaint := s.run(t, done, "erase", "ann", "--yes")
+		requireHas(t, complaint, "under the key "+keyOf("ann")+": erase that key too")
+
+		_, complaint = s.run(t, done, "erase", "ann", keyOf("ann"), "--yes")
+		requireLacks(t, complaint, "that key too")
+		requireLacks(t, s.dump(t), "ann@")
+	})
+
 	// startFailing returns a process whose heartbeat has a full list.
 	startFailing := func(t *testing.T, db *testdb.DB) (s *station, stop func()) {
 		t.Helper()
@@ -189,9 +211,6 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		require.Eventually(t, "the errors are reported", func() bool { return strings.Contains(s.dump(t), "e5@") })
 
 		return s, stop
-	}
-	key := func(id string) inbox.Key {
-		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
 	}
 
 	testdb.ForEach(t, allDialects, "spares other events however many keys it has", func(t *testing.T, db *testdb.DB) {
