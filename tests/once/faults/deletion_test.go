@@ -22,7 +22,7 @@ func TestFaultsWhileOutputsAreDeleted(t *testing.T) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 
-			s := newStage(t, engine, scenario{}, values)
+			s := newStage(t, engine, scenario{longLived: true}, values)
 
 			p := s.start()
 			defer p.stop(t)

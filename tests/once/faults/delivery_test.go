@@ -11,12 +11,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -68,6 +70,12 @@ func (s *stage) start() process {
 
 	db := sql.OpenDB(s.connector)
 	db.SetMaxOpenConns(poolSize)
+
+	// The timer that TestMain postpones keeps its inbox in memory, and all pairs of faults need some 100,000 processes.
+	if !s.longLived {
+		reset := timing.Set(db, func(d *timing.Durations) { d.Forget = 30 * time.Second })
+		defer reset()
+	}
 
 	ib, err := inbox.New(db, s.db.Engine.Dialect, opts...)
 	if err != nil {

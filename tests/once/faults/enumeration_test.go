@@ -33,6 +33,7 @@ type scenario struct {
 	outbox     bool
 	warm       bool // the process has handled some events and skipped one before
 	duplicate  bool // the event was handled before
+	longLived  bool // one process handles all events
 	anyEngine  bool // the engines are the same in this, so SQLite and MySQL take turns in a sample
 }
 
