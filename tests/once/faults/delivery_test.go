@@ -92,6 +92,8 @@ func (p process) stop(t *testing.T) {
 		t.Errorf("%d connections were not given back", n)
 	}
 
+	requireEmptyGate(t, p.db)
+
 	_ = p.db.Close() // fails if a fault has broken a connection
 }
 

@@ -132,6 +132,8 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 		}
 	}
 
+	requireEmptyGate(t, pool.DB)
+
 	fewest := 10 // BEGIN, the claim, two statements and COMMIT, with their responses
 	if db.Engine.IsPipelined() {
 		fewest = 8

@@ -27,9 +27,6 @@ type stage struct {
 
 const outputsPerEvent = 2
 
-// poolSize is so small that a fault which leaks a place of the gate stops the next delivery.
-const poolSize = 2
-
 func newStage(t *testing.T, engine testdb.Engine, s scenario, values context.Context) *stage {
 	t.Helper()
 
