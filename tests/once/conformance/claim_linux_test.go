@@ -51,18 +51,20 @@ func TestClaimCost(t *testing.T) {
 			s.start(t)
 			s.publish(t, "orders", delivery("e1"))
 
+			ledger := withStandardQuotes(db.Table("inbox"))
+
 			for range 3 {
 				spy.forget()
 				s.publish(t, "orders", delivery("e1"))
 
 				// The first statement is the claim, and the second checks whether the row that it found is that of a
 				// processed event. After a duplicate, the inbox only sends the second.
-				if n := len(spy.queries(db.Table("inbox"))); n > 2 {
-					t.Errorf("%d statements on the ledger, want 2 at most", n)
+				if n := len(spy.queries(ledger)); n < 1 || n > 2 {
+					t.Errorf("%d statements on the ledger, want 1 or 2", n)
 				}
 
 				for _, query := range spy.queries("inbox_outputs") { // which may hold messages for a publisher
-					require.Equal(t, "the outputs are read with the record", strings.Contains(query, db.Table("inbox")), true)
+					require.Equal(t, "the outputs are read with the record", strings.Contains(query, ledger), true)
 				}
 			}
 

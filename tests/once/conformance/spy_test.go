@@ -55,7 +55,7 @@ func (s *spy) start(query string) (end func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	st := &statement{query: strings.ReplaceAll(query, "`", `"`)} // as MySQL quotes names
+	st := &statement{query: withStandardQuotes(query)}
 	s.sent = append(s.sent, st)
 
 	return func(err error) {
@@ -68,6 +68,9 @@ func (s *spy) start(query string) (end func(error)) {
 		}
 	}
 }
+
+// withStandardQuotes replaces MySQL's backticks. The spy records statements in this form.
+func withStandardQuotes(query string) string { return strings.ReplaceAll(query, "`", `"`) }
 
 // queries returns the recorded statements that contain all words, in order.
 func (s *spy) queries(words ...string) []string {
