@@ -80,7 +80,13 @@ func freezeStatistics(t *testing.T, db *testdb.DB, isAnalyzed bool) {
 	}
 
 	for _, table := range []string{db.Table("inbox"), db.Table("inbox_outputs")} {
-		if db.Exec(t, "ALTER TABLE "+table+freeze); isAnalyzed {
+		alter := "ALTER TABLE " + table + freeze
+		if db.Engine.Dialect == inbox.MySQL && table == db.Table("inbox") {
+			// MySQL 8.0.19 rejects the column's default unless the statement repeats it, as migration 8 does.
+			alter += ", MODIFY received_at DATETIME(6) NOT NULL DEFAULT (UTC_TIMESTAMP(6))"
+		}
+
+		if db.Exec(t, alter); isAnalyzed {
 			db.Exec(t, analyze+table)
 		}
 	}
