@@ -98,7 +98,7 @@ func addOutputs(t *testing.T, db *testdb.DB) {
 
 	key, since := "md5(n::text)::uuid", "now() + event_id::int * interval '1 s'"
 	if db.Engine.Dialect == inbox.MySQL {
-		key, since = "UNHEX(MD5(n))", "UTC_TIMESTAMP(6) + INTERVAL event_id SECOND"
+		key, since = "UNHEX(LEFT(SHA2(n, 256), 32))", "UTC_TIMESTAMP(6) + INTERVAL event_id SECOND"
 	}
 
 	db.Exec(t, "INSERT INTO "+db.Table("inbox")+` ("key", processed_at, consumer, source, event_id, event_type)
