@@ -39,7 +39,7 @@ func deliverTogether(n int, ib *inbox.Inbox, h message.HandlerFunc, id string) e
 // awaitClaim returns when n claims have been sent and not answered.
 func awaitClaim(t testing.TB, db *testdb.DB, spy *spy, n int) {
 	t.Helper()
-	require.Eventually(t, "claims wait", func() bool { return spy.running(`INSERT INTO "`+db.Schema+`"."inbox"`) == n })
+	require.Eventually(t, "claims wait", func() bool { return spy.running("INSERT INTO "+withStandardQuotes(db.Table("inbox"))) == n })
 }
 
 // gate is a handler that waits, inside of its transaction, until the test says what it returns.

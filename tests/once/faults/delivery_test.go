@@ -71,9 +71,8 @@ func (s *stage) start() process {
 	db := sql.OpenDB(s.connector)
 	db.SetMaxOpenConns(poolSize)
 
-	// The timer that TestMain postpones keeps its inbox in memory, and all pairs of faults need some 100,000 processes.
-	if !s.longLived {
-		reset := timing.Set(db, func(d *timing.Durations) { d.Forget = 30 * time.Second })
+	if s.longLived { // see TestMain
+		reset := timing.Set(db, func(d *timing.Durations) { d.Forget = time.Hour })
 		defer reset()
 	}
 
@@ -111,7 +110,7 @@ func (s *stage) run(faults ...faultdriver.Fault) (boundaries int) {
 	s.connector.Arm()
 	s.prepare(p, event, sent)
 
-	if !s.warm {
+	if s.duplicate && !s.warm {
 		p.stop(s.t)
 		p = s.start()
 	}

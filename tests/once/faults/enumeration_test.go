@@ -21,7 +21,8 @@ import (
 
 func TestMain(m *testing.M) {
 	// The timer's statements would take faults that are meant for a delivery. See TestFaultsWhileOutputsAreDeleted.
-	timing.Set(nil, func(d *timing.Durations) { d.Forget = time.Hour })
+	// The timer also keeps its inbox in memory, so it must not outlast a simulated process by much.
+	timing.Set(nil, func(d *timing.Durations) { d.Forget = 30 * time.Second })
 	leaks.Verify(m)
 }
 
