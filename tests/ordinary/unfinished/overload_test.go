@@ -1,0 +1,83 @@
+package unfinished_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
+	t.Parallel()
+
+	const (
+		messages = 100
+		patience = 50 * time.Millisecond // of the subscriber
+		grace    = 3 * time.Second
+	)
+
+	for name, c := range map[string]struct {
+		interval, work time.Duration
+		handled        int
+	}{
+		"a shutdown with quick handlers": {work: 10 * time.Millisecond, handled: messages},
+		"a shutdown with slow handlers":  {work: 2 * time.Second, handled: 2},
+		// The last message arrives after 19.8 s, and may begin until 22.85 s.
+		"five times the pool's capacity": {interval: 200 * time.Millisecond, work: time.Second, handled: 23},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			synctest.Test(t, func(t *testing.T) {
+				// With a timeout, even a pool of one connection has a gate.
+				s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"), inbox.WithTxTimeout(time.Hour))
+				failuresOnly := inbox.FailuresOnly(func(h message.HandlerFunc) message.HandlerFunc { return h })
+
+				var (
+					calls      atomic.Int32
+					deliveries sync.WaitGroup
+				)
+
+				h := failuresOnly(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+					calls.Add(1)
+
+					select {
+					case <-time.After(c.work):
+						return nil, s.Write(msg.Context(), msg.UUID)
+					case <-msg.Context().Done():
+						return nil, msg.Context().Err()
+					}
+				}))
+
+				for i := range messages {
+					deliveries.Go(func() {
+						<-time.After(time.Duration(i) * c.interval)
+
+						ctx, cancel := context.WithCancel(t.Context())
+						time.AfterFunc(patience, cancel)
+
+						began := time.Now()
+						_, _ = h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
+
+						if late := time.Since(began) - patience; late > 2*grace {
+							t.Errorf("message %d ended %s after its cancellation", i, late)
+						}
+					})
+				}
+
+				deliveries.Wait()
+				require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
+				require.Equal(t, "stopped handlers", int(calls.Load())-c.handled, 0)
+			})
+		})
+	}
+}
