@@ -81,3 +81,31 @@ func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
 		})
 	}
 }
+
+func TestAMessageThatHasExpiredAtThePoolsGateIsNotLookedUp(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"), inbox.WithTxTimeout(time.Hour))
+		failuresOnly := inbox.FailuresOnly(func(h message.HandlerFunc) message.HandlerFunc { return h })
+		h := failuresOnly(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			<-time.After(10 * time.Second)
+
+			return nil, s.Write(msg.Context(), msg.UUID)
+		}))
+
+		var original sync.WaitGroup
+
+		original.Go(func() { _, _ = h(message.NewMessage("order", nil)) })
+		synctest.Wait()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+
+		_, err := h(message.NewMessageWithContext(ctx, "order", nil))
+		original.Wait()
+
+		require.ErrorIs(t, err, context.Canceled)
+		s.RequireOnce(t, "order")
+	})
+}
