@@ -180,6 +180,9 @@ func (s workload) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int6
 	db.SetMaxOpenConns(inFlight)
 	db.SetMaxIdleConns(inFlight)
 
+	// The pool stays open until the parallel subtests have had their turn. All services' pools together could fill the server.
+	defer db.SetMaxIdleConns(0)
+
 	requestErrors = s.deliver(t, pool, pool.run)
 	s.checkInvariants(t, pool)
 
