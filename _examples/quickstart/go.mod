@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261231031200-f6f13389c8d6
+	github.com/watermill-inbox/inbox v0.0.0-20261231074823-dd2a061d55d0
 	modernc.org/sqlite v1.62.0
 )
 
