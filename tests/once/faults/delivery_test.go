@@ -71,8 +71,10 @@ func (s *stage) start() process {
 	db := sql.OpenDB(s.connector)
 	db.SetMaxOpenConns(poolSize)
 
-	if s.longLived { // see TestMain
-		reset := timing.Set(db, func(d *timing.Durations) { d.Forget = time.Hour })
+	// TestMain and package testdb postpone two timers by an hour. Each keeps its inbox in memory, and all pairs of faults
+	// would need gigabytes.
+	if !s.longLived {
+		reset := timing.Set(db, func(d *timing.Durations) { d.Forget, d.Settle = 30*time.Second, 30*time.Second })
 		defer reset()
 	}
 

@@ -21,8 +21,7 @@ import (
 
 func TestMain(m *testing.M) {
 	// The timer's statements would take faults that are meant for a delivery. See TestFaultsWhileOutputsAreDeleted.
-	// The timer also keeps its inbox in memory, so it must not outlast a simulated process by much.
-	timing.Set(nil, func(d *timing.Durations) { d.Forget = 30 * time.Second })
+	timing.Set(nil, func(d *timing.Durations) { d.Forget = time.Hour })
 	leaks.Verify(m)
 }
 
