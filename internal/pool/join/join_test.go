@@ -202,7 +202,8 @@ func TestPreparingUnderAHandlerNeedsNoSecondConnection(t *testing.T) {
 	defer stmt.Close()
 
 	f.ok(exec(f.joined, preparedRunner{stmt}, ""))
-	f.Expect("prepare "+insert, insert)
+	f.ok(exec(f.joined, preparedRunner{stmt}, ""))
+	f.Expect("prepare "+insert, insert, insert)
 }
 
 func TestConnStaysInTheTransactionThatItHasJoined(t *testing.T) {
