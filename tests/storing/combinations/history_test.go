@@ -41,7 +41,7 @@ func (h history) run(steps int) bool {
 		h.step()
 		h.model.settle()
 
-		if h.awaitAgreement(); h.service.tooSlow.Load() {
+		if h.awaitAgreement(); h.service.tooSlow {
 			return false
 		}
 
@@ -338,7 +338,9 @@ func (h history) awaitAgreement(hurried ...inbox.Key) {
 			require.OK(h.t, err)
 		}
 
-		if differences = h.service.differences(h.t, h.model); h.service.tooSlow.Load() {
+		differences = h.service.differences(h.t, h.model)
+
+		if h.service.readTimeouts(); h.service.tooSlow {
 			differences = nil
 		}
 

@@ -77,6 +77,20 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 	return lines
 }
 
+// readTimeouts compares the new timeouts in the log with the current scripts. The hook Failed would miss a timeout
+// after the commit, while the router publishes the outputs.
+func (s *service) readTimeouts() {
+	logs := s.Log.Errors()
+
+	for _, log := range logs[s.logsRead:] {
+		if log.Fields["warning"] == "handler-timed-out" && s.scriptOf(fmt.Sprint(log.Fields["event_id"])).action != hang {
+			s.tooSlow = true
+		}
+	}
+
+	s.logsRead = len(logs)
+}
+
 // awaitHealth waits until the consumer has that many ready processes, and one of the states.
 func (s *service) awaitHealth(t *testing.T, ready int, states ...inbox.HealthState) {
 	t.Helper()

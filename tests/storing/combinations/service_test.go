@@ -3,9 +3,7 @@ package combinations_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,7 +41,10 @@ type service struct {
 	stopHandler func()
 	starts      int
 
-	tooSlow    atomic.Bool // a handler that does not hang has timed out
+	// Set by readTimeouts.
+	tooSlow  bool // an attempt that does not hang has timed out
+	logsRead int
+
 	outlasting chan struct{}
 
 	mu      sync.Mutex
@@ -128,11 +129,6 @@ func (s *service) hooks() inbox.Hooks {
 	return inbox.Hooks{
 		Duplicate: func(_ context.Context, ev inbox.Event) { s.note(ev.ID, func(o *observation) { o.Duplicates++ }) },
 		Collision: func(_ context.Context, ev inbox.Event) { s.note(ev.ID, func(o *observation) { o.Collisions++ }) },
-		Failed: func(_ context.Context, ev inbox.Event, err error) {
-			if errors.Is(err, context.DeadlineExceeded) && s.scriptOf(ev.ID).action != hang {
-				s.tooSlow.Store(true)
-			}
-		},
 	}
 }
 
