@@ -31,8 +31,6 @@ var referenceTables = []string{
 	// _examples/datalayers, tests/stacks and tests/once/joining run these libraries.
 	"| Library | The pool for `inbox.New` | Set-up |",
 	"| On `ib.DB()` | Way round |",
-	// tests/once/joining/results_test.go follows these remedies.
-	"| Call | Affected | Remedy |",
 }
 
 func TestEachQuoteOfARemedyIsOnItsPage(t *testing.T) {
