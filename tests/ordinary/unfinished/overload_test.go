@@ -16,6 +16,17 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
+// newGatedService returns a service whose pool has a gate, and its middleware behind FailuresOnly.
+func newGatedService(t *testing.T) (*fixture.Service, message.HandlerMiddleware) {
+	t.Helper()
+
+	// With a timeout, even a pool of one connection has a gate.
+	s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"), inbox.WithTxTimeout(time.Hour))
+	failuresOnly := inbox.FailuresOnly(func(h message.HandlerFunc) message.HandlerFunc { return h })
+
+	return s, func(h message.HandlerFunc) message.HandlerFunc { return failuresOnly(s.Inbox.Middleware(h)) }
+}
+
 func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
 	t.Parallel()
 
@@ -38,16 +49,14 @@ func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
 			t.Parallel()
 
 			synctest.Test(t, func(t *testing.T) {
-				// With a timeout, even a pool of one connection has a gate.
-				s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"), inbox.WithTxTimeout(time.Hour))
-				failuresOnly := inbox.FailuresOnly(func(h message.HandlerFunc) message.HandlerFunc { return h })
+				s, protect := newGatedService(t)
 
 				var (
 					calls      atomic.Int32
 					deliveries sync.WaitGroup
 				)
 
-				h := failuresOnly(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				h := protect(func(msg *message.Message) ([]*message.Message, error) {
 					calls.Add(1)
 
 					select {
@@ -56,7 +65,7 @@ func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
 					case <-msg.Context().Done():
 						return nil, msg.Context().Err()
 					}
-				}))
+				})
 
 				for i := range messages {
 					deliveries.Go(func() {
@@ -86,13 +95,12 @@ func TestAMessageThatHasExpiredAtThePoolsGateIsNotLookedUp(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"), inbox.WithTxTimeout(time.Hour))
-		failuresOnly := inbox.FailuresOnly(func(h message.HandlerFunc) message.HandlerFunc { return h })
-		h := failuresOnly(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		s, protect := newGatedService(t)
+		h := protect(func(msg *message.Message) ([]*message.Message, error) {
 			<-time.After(10 * time.Second)
 
 			return nil, s.Write(msg.Context(), msg.UUID)
-		}))
+		})
 
 		var original sync.WaitGroup
 
