@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"testing"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -74,4 +75,15 @@ func TestAHandlerReadsAResultWhileARequestWaitsForItsRow(t *testing.T) {
 			require.Equal(t, "increments", s.count(t), 2)
 		})
 	}
+}
+
+// modernc's driver returns a nil result for such a text, so Inbox.DB must not read a result that nobody has asked for.
+func TestATextWithoutAStatementSucceeds(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, testdb.OpenWithEffects(t, testdb.SQLite))
+	exec := func(ctx context.Context) error { return errorOf(s.joined.ExecContext(ctx, "-- the end of a script")) }
+
+	require.OK(t, exec(inbox.WithoutTx(t.Context())))
+	require.OK(t, s.handle(t, exec))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -23,6 +24,14 @@ func TestCallsThatLockAReusedConnection(t *testing.T) {
 		page:    "docs/data-layers.md",
 		quotes:  []string{"Write in a transaction of `BeginTx`, and read the result before `Commit`."},
 		run:     readResultBeforeCommit,
+		problem: blocked,
+		want:    served,
+	}, {
+		name:    "reading a result of WithoutTx before Commit",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"Statements with `WithoutTx`."},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     readDetachedResultBeforeCommit,
 		problem: blocked,
 		want:    served,
 	}, {
@@ -45,18 +54,20 @@ func readResultBeforeCommit(_ *testing.T, s *shop) string {
 	a := newContendedAccount(s)
 	a.prepareAtStartUp()
 
-	return a.run(a.inTxIfFollowed(func(ctx context.Context, db statementRunner) error {
-		result, err := db.ExecContext(ctx, a.deposit)
-		if err != nil {
+	return a.run(a.countChangedRows(a.deposit))
+}
+
+func readDetachedResultBeforeCommit(_ *testing.T, s *shop) string {
+	a := newContendedAccount(s)
+	audit := a.countChangedRows(s.db.InsertEffect(), "attempt")
+
+	return a.run(func(ctx context.Context) error {
+		if _, err := s.repo.ExecContext(ctx, a.deposit); err != nil {
 			return err
 		}
 
-		a.admitRequest()
-
-		_, err = result.RowsAffected()
-
-		return err
-	}))
+		return audit(inbox.WithoutTx(ctx))
+	})
 }
 
 func prepareOnTransaction(_ *testing.T, s *shop) string {
@@ -126,6 +137,22 @@ func (a *contendedAccount) inTxIfFollowed(write func(context.Context, statementR
 
 		return a.shop.inLayersTx(ctx, nil, func(tx *sql.Tx) error { return write(ctx, tx) })
 	}
+}
+
+// countChangedRows returns a repository method that admits the request between a write and its RowsAffected.
+func (a *contendedAccount) countChangedRows(query string, args ...any) func(context.Context) error {
+	return a.inTxIfFollowed(func(ctx context.Context, db statementRunner) error {
+		result, err := db.ExecContext(ctx, query, args...)
+		if err != nil {
+			return err
+		}
+
+		a.admitRequest()
+
+		_, err = result.RowsAffected()
+
+		return err
+	})
 }
 
 // admitRequest begins the request in the handler's first attempt, and returns when the request waits for the row.
