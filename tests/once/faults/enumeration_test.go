@@ -6,6 +6,7 @@ package faults_test
 import (
 	"fmt"
 	"hash/fnv"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +23,11 @@ import (
 func TestMain(m *testing.M) {
 	// The timer's statements would take faults that are meant for a delivery. See TestFaultsWhileOutputsAreDeleted.
 	timing.Set(nil, func(d *timing.Durations) { d.Forget = time.Hour })
+
+	if running.All() { // all pairs of faults keep about 2 GB alive, so the Makefile's limit would cause constant collections
+		debug.SetMemoryLimit(4 << 30)
+	}
+
 	leaks.Verify(m)
 }
 
