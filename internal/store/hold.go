@@ -157,7 +157,7 @@ func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	err := h.outages.AwaitMigration(ctx, func(ctx context.Context) error { return db.Settings.CheckTables(ctx, db) })
 
 	switch {
-	case ctx.Err() != nil:
+	case ContextErr(ctx, err) != nil:
 		return excusedError{cause}
 	case LacksTables(err):
 		return cause

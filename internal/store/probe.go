@@ -31,7 +31,7 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 		broken := errors.As(err, new(*Failure)) // Tx.runAndEnd returns a Failure only for a broken connection
 		connMayBeStale := broken || o.db.Engine.ClassifyError(err) == Outage
 		anotherConnMayHelp := connMayBeStale && !o.db.isBackendLost(err)
-		if !anotherConnMayHelp || retriesLeft <= 0 || ctx.Err() != nil {
+		if !anotherConnMayHelp || retriesLeft <= 0 || ContextErr(ctx, err) != nil {
 			return err
 		}
 	}
