@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261231091149-22394e3b1de5
+	github.com/watermill-inbox/inbox v0.0.0-20261231123911-7035f4bf67f0
 	modernc.org/sqlite v1.62.0
 )
 
