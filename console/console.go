@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
@@ -122,13 +123,18 @@ func (c *console) servePage(w http.ResponseWriter, r *http.Request, name string)
 	p := pages[name]
 
 	limit := bridge.Patience(r.Context())
+	deadline := time.Now().Add(limit)
 
-	ctx, cancel := context.WithTimeoutCause(r.Context(), limit, noAnswer(limit))
+	ctx, cancel := context.WithDeadlineCause(r.Context(), deadline, noAnswer(limit))
 	defer cancel()
 
 	data, err := p.read(c, ctx, r)
 	if err != nil {
-		c.answerProblem(w, r, explainTimeout(ctx, err))
+		if !time.Now().Before(deadline) { // a dialer may notice the deadline before the context does
+			err = noAnswer(limit)
+		}
+
+		c.answerProblem(w, r, err)
 
 		return
 	}

@@ -36,13 +36,9 @@ func limitAction(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// explainTimeout replaces the error of a request that has reached its time limit, because drivers report only a
+// explainTimeout replaces the error of an action that has reached its time limit, because drivers report only a
 // cancelled statement or a closed connection.
 func explainTimeout(ctx context.Context, err error) error {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= 0 {
-		<-ctx.Done() // a dialer may notice the deadline before the context does
-	}
-
 	var timeout problem
 	if errors.As(context.Cause(ctx), &timeout) {
 		return timeout
