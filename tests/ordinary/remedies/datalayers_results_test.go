@@ -52,7 +52,7 @@ func TestCallsThatLockAReusedConnection(t *testing.T) {
 
 func readResultBeforeCommit(_ *testing.T, s *shop) string {
 	a := newContendedAccount(s)
-	a.prepareAtStartUp()
+	a.prepareAtStartUp() // any open statement keeps the handler's virtual connection in the pool
 
 	return a.run(a.countChangedRows(a.deposit))
 }
