@@ -108,6 +108,9 @@ func (o outputsTable) read(t *testing.T, id string) (encoded string, waiting []s
 func openOutputs(t *testing.T, db *testdb.DB, ids ...string) outputsTable {
 	t.Helper()
 
+	// A background save could deadlock with the statements of the test.
+	db.SetTiming(t, func(d *timing.Durations) { d.Forget = time.Hour })
+
 	s := newService(t, db)
 	s.process(t, ids...)
 	s.Exec(t, "DELETE FROM "+s.Table("inbox_outputs"))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -23,6 +24,10 @@ func TestResendingBeyondAPage(t *testing.T) {
 			before.LeaveUnsent(t, fmt.Sprint("unreadable ", i))
 		}
 
+		// The inbox locks the rows in the order of their keys, so its save could deadlock with the statement below.
+		require.Eventually(t, "the errors are saved", func() bool {
+			return !slices.ContainsFunc(db.WaitingOutputs(t), func(w store.Waiting) bool { return w.LastError == "" })
+		})
 		db.Exec(t, "UPDATE "+db.Table("inbox_outputs")+" SET messages = $1", []byte{0xff})
 		before.LeaveUnsent(t, "last")
 
