@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20261231123911-7035f4bf67f0
+	github.com/watermill-inbox/inbox v0.0.0-20261231150257-2e48d418bd9b
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.46.1
 )
