@@ -125,12 +125,12 @@ func (st statement) handleFailure(err error) error {
 	dialect, canAbort := s.dialect.(aborter)
 
 	switch {
-	case store.ContextErr(st.ctx, err) != nil:
+	case st.ctx.Err() != nil:
 		// When a statement's context ends, drivers close the connection or roll back. Even if the transaction survives,
 		// the statement's outcome is unknown.
 		err = fmt.Errorf("inbox: a statement was interrupted by its context, "+
 			"which ends the handler's whole transaction: %w: %w",
-			store.ContextErr(st.ctx, err), err)
+			st.ctx.Err(), err)
 		s.fail(err)
 	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err):
 		s.failForRetry(err)
