@@ -11,9 +11,9 @@ import (
 type tx struct {
 	conn     *conn
 	route    Route
-	real     *sql.Tx             // under a handler, the handler's transaction
-	ender    driver.Tx           // the savepoint, or real
-	prepared map[*stmt]*sql.Stmt // statements that were prepared in this transaction
+	real     *sql.Tx   // under a handler, the handler's transaction
+	ender    driver.Tx // the savepoint, or real
+	prepared realStmts // statements that were prepared in this transaction
 }
 
 func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
@@ -28,7 +28,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 
-	t := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}
+	t := &tx{conn: c, route: route}
 	level := sql.IsolationLevel(opts.Isolation)
 
 	if route.Scope != nil {
@@ -76,17 +76,6 @@ func (t *tx) leave() (err error) {
 	}
 
 	return err
-}
-
-func (t *tx) prepare(ctx context.Context, s *stmt) error {
-	return t.use(ctx, func() error {
-		prepared, err := t.real.PrepareContext(ctx, s.query) //nolint:sqlclosecheck // closeStmt closes it
-		if err == nil {
-			t.prepared[s] = prepared
-		}
-
-		return err
-	})
 }
 
 func (t *tx) closeStmt(s *stmt) error {

@@ -23,6 +23,7 @@
 //	guard.go       statements that may end the transaction
 //	leftovers.go   locks and settings that outlast the transaction
 //	staging.go     temporary tables that a commit clears
+//	prepared.go    statements that are prepared in the transaction
 //	idle.go        uses the connection while the handler does not
 //	demand.go      gives the transaction up when others wait for it
 package session
@@ -86,7 +87,8 @@ type Session struct {
 	snapshot  snapshot
 	polling   pollDetector
 	locks     sessionLocks
-	staging   []sqltext.Staging // see Scope.noteStaging
+	staging   []sqltext.Staging    // see Scope.noteStaging
+	stmts     map[string]*sql.Stmt // see Scope.Stmt
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.

@@ -37,7 +37,6 @@ func TestAHandlerReadsAResultWhileARequestWaitsForItsRow(t *testing.T) {
 
 			return read(result, err)
 		},
-		// The manual's advice for services with prepared statements.
 		"before its own commit": func(ctx context.Context, s *service, query string, read reader) error {
 			stmt, err := s.joined.PrepareContext(ctx, query)
 			if err != nil {

@@ -1,6 +1,7 @@
 package sharing_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -21,7 +22,10 @@ type repository struct {
 
 	tables    *testdb.DB
 	deadlocks *atomic.Int64 // counts the errors that the repository retries; may be nil
+	way       sender        // nil sends texts
 }
+
+func (r repository) sender() sender { return cmp.Or[sender](r.way, texts{r.DB}) }
 
 func createTables(t *testing.T, db *testdb.DB) repository {
 	t.Helper()
@@ -36,6 +40,7 @@ func createTables(t *testing.T, db *testdb.DB) repository {
 		"CREATE TABLE {accounts} (id integer PRIMARY KEY, touched integer NOT NULL DEFAULT 0)",
 		"CREATE TABLE {counters} (id integer PRIMARY KEY, hits integer NOT NULL DEFAULT 0, version integer NOT NULL DEFAULT 0)",
 		"CREATE TABLE {invoices} (id integer PRIMARY KEY, touched integer NOT NULL DEFAULT 0, closed integer NOT NULL DEFAULT 0, total integer)",
+		"CREATE TABLE {wallets} (id integer PRIMARY KEY, deposits integer NOT NULL DEFAULT 0)",
 		"CREATE TABLE {posts} (id integer PRIMARY KEY, comments integer NOT NULL DEFAULT 0)",
 		"CREATE TABLE {orders} (id integer PRIMARY KEY, state integer NOT NULL)",
 		"CREATE TABLE {comments} (post integer NOT NULL, FOREIGN KEY (post) REFERENCES " + local("posts") + " (id))",
@@ -54,7 +59,7 @@ func createTables(t *testing.T, db *testdb.DB) repository {
 		ids = append(ids, fmt.Sprintf("(%d)", id))
 	}
 
-	for _, table := range []string{"accounts", "counters", "invoices", "posts"} {
+	for _, table := range []string{"accounts", "counters", "invoices", "posts", "wallets"} {
 		statements = append(statements, "INSERT INTO {"+table+"} (id) VALUES "+strings.Join(ids, ", "))
 	}
 
@@ -86,20 +91,15 @@ func (r repository) run(ctx context.Context, e event) error {
 	return nil
 }
 
-type querier interface {
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
-}
-
 // session is the repository's pool or one of its transactions.
 type session struct {
-	querier
-
-	sql func(query string) string
+	sender sender
+	tx     *sql.Tx // nil on the pool
+	sql    func(query string) string
 }
 
 func (s session) exec(ctx context.Context, query string, args ...any) (changed bool, err error) {
-	result, err := s.ExecContext(ctx, s.sql(query), args...)
+	result, err := s.sender.exec(ctx, s.tx, s.sql(query), args)
 	if err != nil {
 		return false, err
 	}
@@ -109,16 +109,14 @@ func (s session) exec(ctx context.Context, query string, args ...any) (changed b
 	return rows > 0, err
 }
 
-func (s session) number(ctx context.Context, query string, args ...any) (n int, err error) {
-	err = s.QueryRowContext(ctx, s.sql(query), args...).Scan(&n)
-
-	return n, err
+func (s session) number(ctx context.Context, query string, args ...any) (int, error) {
+	return s.sender.number(ctx, s.tx, s.sql(query), args)
 }
 
 // exec runs a statement that commits by itself.
 func (r repository) exec(ctx context.Context, query string, args ...any) (changed bool, err error) {
 	err = r.repeatAfterDeadlock(func() (err error) {
-		changed, err = session{r.DB, r.sql}.exec(ctx, query, args...)
+		changed, err = session{r.sender(), nil, r.sql}.exec(ctx, query, args...)
 
 		return err
 	})
@@ -127,7 +125,7 @@ func (r repository) exec(ctx context.Context, query string, args ...any) (change
 }
 
 func (r repository) number(ctx context.Context, query string, args ...any) (int, error) {
-	return session{r.DB, r.sql}.number(ctx, query, args...)
+	return session{r.sender(), nil, r.sql}.number(ctx, query, args...)
 }
 
 func (r repository) transact(ctx context.Context, fn func(tx session) error) error {
@@ -138,7 +136,7 @@ func (r repository) transact(ctx context.Context, fn func(tx session) error) err
 		}
 		defer tx.Rollback() //nolint:errcheck // as repositories do
 
-		if err := fn(session{tx, r.sql}); err != nil {
+		if err := fn(session{r.sender(), tx, r.sql}); err != nil {
 			return err
 		}
 

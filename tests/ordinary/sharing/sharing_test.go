@@ -3,6 +3,8 @@
 //
 // To cover another kind of repository code, add an operation to operations_test.go. The flags -seed and -services select other
 // and more services.
+//
+// busy_test.go crosses the operations with the ways to send a statement, and locks_test.go forces the races among them.
 package sharing_test
 
 import (
@@ -19,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"go.uber.org/goleak"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -35,7 +38,7 @@ var (
 
 func TestMain(m *testing.M) {
 	running.SetParallel(3)
-	leaks.Verify(m)
+	leaks.Verify(m, goleak.IgnoreAnyFunction("gorm.io/gorm/internal/lru.NewLRU[...].func1")) // GORM cannot stop it
 }
 
 const (
@@ -271,7 +274,7 @@ func (s workload) deliver(t *testing.T, web repository, handle func(ctx context.
 func (s workload) checkInvariants(t *testing.T, r repository) {
 	t.Helper()
 
-	for _, op := range operations {
+	for _, op := range busyOperations {
 		if n := r.tables.Int(t, r.sql(op.violations)); n > 0 {
 			t.Errorf("%d rows break the invariant %q (-seed %d)", n, op.invariant, *seed)
 		}

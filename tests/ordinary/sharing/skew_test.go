@@ -176,7 +176,7 @@ func TestAReadBesideAnOpenTransactionSeesItsWrites(t *testing.T) {
 
 		require.OK(t, s.Handle("1", func(ctx context.Context) error {
 			return r.transact(ctx, func(tx session) (err error) {
-				if err = db.WriteEffect(ctx, tx, "1"); err == nil {
+				if err = db.WriteEffect(ctx, tx.tx, "1"); err == nil {
 					seen, err = r.number(ctx, "SELECT count(*) FROM {effects}")
 				}
 

@@ -1,0 +1,93 @@
+package sharing_test
+
+import (
+	"context"
+	"database/sql"
+	"runtime"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// place runs code in a request or in a handler.
+type place func(s *fixture.Service, fn func(ctx context.Context) error) error
+
+var places = map[string]place{
+	"a request": func(_ *fixture.Service, fn func(context.Context) error) error { return fn(context.Background()) },
+	"a handler": func(s *fixture.Service, fn func(context.Context) error) error {
+		return s.Handle(watermill.NewUUID(), fn)
+	},
+}
+
+func TestAStatementThatIsPreparedForEachCallSurvivesAMigration(t *testing.T) {
+	t.Parallel()
+
+	for name, in := range places {
+		testdb.ForEach(t, testdb.Servers, "in "+name, func(t *testing.T, db *testdb.DB) {
+			s, query := fixture.New(t, db, fixture.Consumer("billing")), "SELECT * FROM "+db.Table("effects")
+
+			slowRequest, err := s.Inbox.DB().PrepareContext(t.Context(), query)
+			require.OK(t, err)
+
+			defer slowRequest.Close()
+
+			read := func(int) error {
+				return in(s, func(ctx context.Context) error { return errorOf(perCall{s.Inbox.DB()}.exec(ctx, nil, query, nil)) })
+			}
+
+			require.OK(t, running.Concurrently(inFlight, read))
+			db.Exec(t, "ALTER TABLE "+db.Table("effects")+" ADD COLUMN amount integer")
+			require.OK(t, running.Concurrently(inFlight, read))
+		})
+	}
+}
+
+func TestAKeptStatementStaysPreparedUntilItIsClosed(t *testing.T) {
+	t.Parallel()
+
+	for preparer, prepareIn := range places {
+		for user, useIn := range places {
+			testdb.ForEach(t, testdb.Postgres, "prepared in "+preparer+" and used in "+user, func(t *testing.T, db *testdb.DB) {
+				db.SetMaxOpenConns(1)
+
+				var (
+					s    = fixture.New(t, db, fixture.Consumer("billing"))
+					stmt *sql.Stmt
+				)
+
+				require.OK(t, prepareIn(s, func(ctx context.Context) (err error) {
+					stmt, err = s.Inbox.DB().PrepareContext(ctx, s.InsertEffect())
+
+					return err
+				}))
+
+				use := func() {
+					require.OK(t, useIn(s, func(ctx context.Context) error { return errorOf(stmt.ExecContext(ctx, "charge")) }))
+				}
+				preparedAt := func() []string {
+					runtime.GC()
+
+					return db.Lines(t, "SELECT prepare_time::text FROM pg_prepared_statements WHERE statement = '"+s.InsertEffect()+"'")
+				}
+
+				use()
+				use()
+				require.Eventually(t, "the statement is prepared", func() bool { return len(preparedAt()) == 1 })
+
+				first := preparedAt()
+				for range 3 {
+					use()
+					require.Equal(t, "the time of its preparation", preparedAt(), first)
+				}
+
+				require.OK(t, stmt.Close()) //nolint:sqlclosecheck // the test continues
+				require.Eventually(t, "the statement is closed", func() bool { return len(preparedAt()) == 0 })
+			})
+		}
+	}
+}
