@@ -140,6 +140,13 @@ func (k *keeper) spendAllowance(t *text) (prepares int, isDue bool) {
 	return t.prepares, isPowerOfTwo
 }
 
+func (k *keeper) refundAllowance(t *text) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	t.allowance++
+}
+
 // keep prepares a text on the pool. prepares is the earlier value of t.prepares.
 func (k *keeper) keep(ctx context.Context, t *text, prepares int) {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
