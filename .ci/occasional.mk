@@ -50,7 +50,7 @@ ifneq ($(SERVICES),readme)
 endif
 
 .PHONY: bench_figures
-bench_figures: ## Measure all figures of docs/performance.md into tests/bench/results.json; 11 minutes on an otherwise idle machine
+bench_figures: bench_contention ## Measure all figures of docs/performance.md into tests/bench/*.json; 12 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -group connector
@@ -58,8 +58,12 @@ bench_figures: ## Measure all figures of docs/performance.md into tests/bench/re
 	@bin/bench -json tests/bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
 
+.PHONY: bench_contention
+bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 1 minute
+	@go run ./tests/bench -json tests/bench/contention.json -rounds 5 -duration 800ms -drivers pgx,pq,mysql -group contention $(ARGS)
+
 .PHONY: bench_report
-bench_report: ## Generate the tables and the chart of docs/performance.md from tests/bench/results.json
+bench_report: ## Generate the tables and the chart of docs/performance.md from tests/bench/*.json
 	@cd tests && go run ./bench/report
 
 .PHONY: docs_options

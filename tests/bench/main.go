@@ -1,5 +1,5 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the first nine groups have.
+// the driver mysql, which the groups up to coldstart have, except connector.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
@@ -12,6 +12,8 @@
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
 //   - rereading: a GORM handler that finds, creates and reads, with 16 in flight
+//   - contention: 8 handlers and 2 web clients that lock the same rows, in transactions of 15 statements at 1 ms
+//   - webquery: the microseconds that Inbox.DB adds to an unprepared query outside of a handler
 //   - publishing: handlers that publish, with and without the deletion of published messages
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - coldstart: a new inbox that gets 30,000 messages at once, per second of -duration
@@ -63,6 +65,8 @@ var groups = []benchGroup{
 	{"batching", sharing},
 	{"joining", joining},
 	{"rereading", rereading},
+	{"contention", contention},
+	{"webquery", webQuery},
 	{"publishing", publishing},
 	{"cost", cost},
 	{"coldstart", coldStart},

@@ -113,6 +113,11 @@ func (c comparison) contestants(samples [][]sample) (contestants []results.Conte
 			RoundTrips: of(func(s sample) float64 { return s.trips }),
 		})
 
+		for _, s := range samples[v] {
+			contestants[v].Requests += s.requests
+			contestants[v].FailedRequests += s.failedRequests
+		}
+
 		if variant.baseline > 0 {
 			contestants[v].Baseline = c.variants[variant.baseline].name
 			contestants[v].BaselineRatio = ratio(samples, v, variant.baseline, func(s sample) float64 { return s.rate })
@@ -136,6 +141,10 @@ func table(title string, contestants []results.Contestant) string {
 	for _, c := range contestants {
 		if c.Calls > 1 {
 			fmt.Fprintf(&b, "  %-26s %.3f handler calls per event\n", c.Name, c.Calls)
+		}
+
+		if c.Requests > 0 {
+			fmt.Fprintf(&b, "  %-26s %d of %d web requests failed\n", c.Name, c.FailedRequests, c.Requests)
 		}
 
 		if c.RoundTrips > 0 {

@@ -19,6 +19,8 @@ type sample struct {
 	micros  float64 // of this process's processor time per event; only in the group cost
 	allocs  float64 // per event; only in the group cost
 	latency []latency
+
+	requests, failedRequests int64 // of web clients; only in the group contention
 }
 
 // meter takes the sample of one run. A variant starts it when everything is ready, and stops it when the work is done,

@@ -53,7 +53,7 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.groups, "group", "what to measure: all, or some of "+groupNames().String())
 	flags.IntVar(&set.rounds, "rounds", 5, "rounds to take the median of; a single one does not warm up")
 	flags.DurationVar(&set.duration, "duration", time.Second, "of one variant in one round")
-	flags.Var(&set.drivers, "drivers", "database/sql drivers; brokers and many use the first; mysql is for adoption, ordering, transactions, batching, joining, publishing, cost and coldstart")
+	flags.Var(&set.drivers, "drivers", "database/sql drivers; brokers and many use the first; mysql is for adoption, ordering, transactions, batching, joining, rereading, contention, webquery, publishing, cost and coldstart")
 	flags.Var(&set.flights, "flight", "transactions, joining, publishing: events in flight")
 	flags.Var(&set.rows, "rows", "upkeep, steady, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
@@ -89,7 +89,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"adoption", "ordering", "transactions", "batching", "joining", "rereading", "publishing", "cost", "coldstart"}
+		known = words{"adoption", "ordering", "transactions", "batching", "joining", "rereading", "contention", "webquery", "publishing", "cost", "coldstart"}
 	}
 
 	return set, errors.Join(

@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md from tests/bench/results.json.
+// Report makes the tables and charts of docs/performance.md from results.json and contention.json in tests/bench.
 //
 //	go run ./bench/report
 package main
@@ -36,7 +36,7 @@ var section = regexp.MustCompile(`(?s)(<!-- (\w+) of (\w+) -->\n).*?(<!-- end --
 
 // publish returns the generated files, by path.
 func publish(root string) (map[string][]byte, error) {
-	measured, err := results.Read(filepath.Join(root, "tests", "bench", "results.json"))
+	measured, err := readGroups(root)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func publish(root string) (map[string][]byte, error) {
 	files := make(map[string][]byte)
 	page = section.ReplaceAllFunc(page, func(old []byte) []byte {
 		parts := section.FindSubmatch(old)
-		g := group{machine: measured.Machine, comparisons: comparisonsOf(measured, string(parts[3]))}
+		g := measured[string(parts[3])]
 		view := views[string(parts[2])]
 
 		switch {
@@ -75,12 +75,20 @@ func publish(root string) (map[string][]byte, error) {
 	return files, err
 }
 
-func comparisonsOf(f results.File, group string) (comparisons []results.Comparison) {
-	for _, c := range f.Comparisons {
-		if c.Group == group {
-			comparisons = append(comparisons, c)
+// readGroups returns the results by group. A file holds the results of one machine, so a group that is measured alone has its own file.
+func readGroups(root string) (map[string]group, error) {
+	groups := make(map[string]group)
+
+	for _, name := range []string{"results.json", "contention.json"} {
+		f, err := results.Read(filepath.Join(root, "tests", "bench", name))
+		if err != nil {
+			return nil, err
+		}
+
+		for _, c := range f.Comparisons {
+			groups[c.Group] = group{machine: f.Machine, comparisons: append(groups[c.Group].comparisons, c)}
 		}
 	}
 
-	return comparisons
+	return groups, nil
 }

@@ -17,7 +17,7 @@ func TestPageAndChartsHaveTheMeasuredNumbers(t *testing.T) {
 
 	for path, want := range files {
 		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s is not what tests/bench/results.json leads to: run `make bench_report`", path)
+			t.Errorf("%s is not what the results in tests/bench lead to: run `make bench_report`", path)
 		}
 	}
 }

@@ -27,6 +27,7 @@ var views = map[string]func(g *group) string{
 	},
 	"ratios":   func(g *group) string { return g.table() + g.source() },
 	"speedups": func(g *group) string { return g.speedups() + g.source() },
+	"requests": func(g *group) string { return g.requests() + g.source() },
 	"changes":  (*group).changes,
 	"rivals":   (*group).rivals,
 	"presets":  (*group).presets,
@@ -113,6 +114,23 @@ func (g *group) speedups() string {
 		driver, rest, _ := strings.Cut(c.Title, ", ")
 		handler, rtt, _ := strings.Cut(rest, ", ")
 		table.set(handler, driver+", "+rtt, short(c.Contestants[1].Ratio.Median))
+	}
+
+	return table.String()
+}
+
+// requests has the rates and the failed web requests of the group contention.
+func (g *group) requests() string {
+	table := newGrid()
+
+	for _, c := range g.comparisons {
+		before, after := c.Contestants[0], c.Contestants[1]
+
+		table.set(c.Title, "Rate before", perSecond(before.Rate.Median))
+		table.set(c.Title, "Ratio", fmt.Sprintf("**%.2f**", after.Ratio.Median))
+		table.set(c.Title, "Range of the rounds", fmt.Sprintf("%.2f to %.2f", after.Ratio.Min, after.Ratio.Max))
+		table.set(c.Title, "Failed requests before", fmt.Sprintf("%d of %d", before.FailedRequests, before.Requests))
+		table.set(c.Title, "Failed requests after", fmt.Sprintf("%d of %d", after.FailedRequests, after.Requests))
 	}
 
 	return table.String()

@@ -64,6 +64,9 @@ type Contestant struct {
 	Baseline      string  `json:"baseline,omitempty"` // a contestant other than the first, to which Aim then refers
 	BaselineRatio Spread  `json:"baseline_ratio,omitzero"`
 	RoundTrips    float64 `json:"round_trips_per_event,omitempty"`
+
+	Requests       int64 `json:"web_requests,omitempty"` // in all rounds, including the failed requests
+	FailedRequests int64 `json:"failed_web_requests,omitempty"`
 }
 
 // The contestants of the group adoption.
