@@ -29,6 +29,9 @@ const (
 	meanwhile  = "meanwhile" // another session acts
 	begin, end = "begin", "end"
 	stopAtZero = "stop at zero" // returns if the last query has returned 0
+
+	beginReadCommitted = "begin at READ COMMITTED"
+	switchTx           = "switch" // leaves the transaction open, and continues where the previous switch left, or on the pool
 )
 
 // runSteps runs statements with 1 for each argument. If the last statement is a query, it saves that result as the balance.
@@ -37,11 +40,16 @@ func runSteps(ctx context.Context, r *repository, pool querier, other func() err
 		q      = pool
 		tx     *sql.Tx
 		number *int
+
+		parked   = pool
+		parkedTx *sql.Tx
 	)
 
 	defer func() {
-		if tx != nil {
-			_ = tx.Rollback() // fails after a commit
+		for _, begun := range []*sql.Tx{tx, parkedTx} {
+			if begun != nil {
+				_ = begun.Rollback() // fails after a commit
+			}
 		}
 	}()
 
@@ -52,6 +60,12 @@ func runSteps(ctx context.Context, r *repository, pool querier, other func() err
 		case begin:
 			tx, err = r.BeginTx(ctx, nil)
 			q = tx
+		case beginReadCommitted:
+			tx, err = r.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+			q = tx
+		case switchTx:
+			q, parked = parked, q
+			tx, parkedTx = parkedTx, tx
 		case end:
 			q, err = pool, tx.Commit()
 		case stopAtZero:

@@ -44,6 +44,7 @@ const (
 	bookFive    = "INSERT INTO {movements} VALUES (1, 5)"
 	openSecond  = "INSERT INTO {accounts} (id, balance) VALUES (2, 0)"
 	findSecond  = "SELECT count(*) FROM {accounts} WHERE id = 2"
+	lockFirst   = balance + " FOR UPDATE"
 	sumIsSaved  = "(" + balance + ") = (" + sumOfFirst + ")"
 	functionOf  = "CREATE FUNCTION f() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; %s INTO n; RETURN n; END"
 	serializing = "now runs a handler at SERIALIZABLE"
@@ -73,7 +74,7 @@ var levelCases = []levelCase{
 	{
 		name: "an overdraft",
 		steps: []string{
-			anyRow, meanwhile, begin, balance + " FOR UPDATE", sumOfFirst, stopAtZero, "INSERT INTO {movements} VALUES (1, -10)", end,
+			anyRow, meanwhile, begin, lockFirst, sumOfFirst, stopAtZero, "INSERT INTO {movements} VALUES (1, -10)", end,
 		},
 		request: "INSERT INTO {movements} VALUES (1, -10)", isRight: "(" + sumOfFirst + ") = 0",
 		want: verdicts{right, wrong, right, right}, chosen: sql.LevelSerializable, // its text does not tell it from the bonus
@@ -106,6 +107,33 @@ var levelCases = []levelCase{
 		request: bookFive, isRight: "(" + balance + ") = 0",
 		want: verdicts{right, right, wrong, blocks}, chosen: sql.LevelSerializable,
 	},
+	{
+		name: "a transaction's own snapshot",
+		steps: []string{
+			begin, "SELECT @n := count(*) FROM {movements}", meanwhile, lockFirst, closeFirst, "SELECT count(*) - @n FROM {movements}", end,
+		},
+		request: bookFive, isRight: "(" + balance + ") = 0",
+		want: verdicts{right, right, wrong, blocks}, chosen: sql.LevelRepeatableRead,
+	},
+	{
+		name:    "a sum that is outdated on the pool too",
+		steps:   []string{openSecond, begin, anyRow, meanwhile, lockFirst, sumOfFirst, end},
+		request: bookFive, isRight: sumIsSaved,
+		want: verdicts{wrong, wrong, right, right}, chosen: sql.LevelRepeatableRead,
+	},
+
+	summing("a transaction at READ COMMITTED", wrong, sql.LevelSerializable, "",
+		beginReadCommitted, anyRow, meanwhile, lockFirst, sumOfFirst, end),
+	summing("a read before a transaction", wrong, sql.LevelSerializable, "",
+		anyRow, meanwhile, begin, findSecond, lockFirst, sumOfFirst, end),
+	summing("a read after a transaction", wrong, sql.LevelSerializable, "",
+		begin, anyRow, meanwhile, lockFirst, findSecond, end, sumOfFirst),
+	summing("two transactions", wrong, sql.LevelSerializable, "",
+		begin, anyRow, lockFirst, findSecond, end, meanwhile, begin, anyRow, lockFirst, sumOfFirst, end),
+	summing("overlapping transactions", wrong, sql.LevelSerializable, "",
+		begin, anyRow, meanwhile, switchTx, begin, findSecond, lockFirst, sumOfFirst, end, switchTx, end),
+	summing("a read beside a transaction without a snapshot", wrong, sql.LevelSerializable, "",
+		begin, anyRow+" AND 1 = 0", switchTx, anyRow, switchTx, meanwhile, lockFirst, sumOfFirst, end),
 
 	summing("an invoice", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, closeFirst, sumOfFirst),
 	summing("a sum after an insert", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, openSecond, sumOfFirst),

@@ -10,7 +10,8 @@ import (
 // InnoDB answers all plain reads from the snapshot of the first read. So the session admits only what is known to give
 // the pool's result:
 //
-//	REPEATABLE READ  one unbroken run of reads, with any writes and locks before and after it
+//	REPEATABLE READ  one unbroken run of reads, with any writes and locks before and after it;
+//	                 or the statements of the BeginTx that has taken the snapshot, see [snapshot.noteOwner]
 //	READ COMMITTED   whatever needs neither gap locks nor a stable view, see [accesses.admit]
 //
 // Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that
@@ -18,7 +19,8 @@ import (
 // known cases at each level.
 //
 // For example, a handler reads a row, updates it, and reads it again. The first read takes the snapshot, and the update
-// makes the snapshot outdated. So the second read is refused, and the inbox repeats the handler at another level.
+// makes the snapshot outdated. So the second read is refused, and the inbox repeats the handler at another level. If
+// all three statements are in one BeginTx, they share a snapshot on a pool too, so the second read is admitted.
 //
 // checkSnapshot is called before each statement, and shows the statement to three trackers:
 //
@@ -53,9 +55,12 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	repeated, polling := s.polling.note(query, args)
 	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
+	s.snapshot.noteOwner(sc.savepoint, query.Access)
+
 	admitted := s.admitAccess(query.Access)
 	// A repeated read may be looking for another commit, which the snapshot would never show.
-	outdated := !admitted || (repeated && !s.adapted)
+	needsNewSnapshot := !admitted || (repeated && !s.adapted)
+	outdated := needsNewSnapshot && !sc.ownsSnapshot()
 	// At SERIALIZABLE, each read locks its rows. These locks block the commit for which a polling handler waits, and
 	// would block the rest of the service for a whole batch.
 	locksAreHarmful := (polling || needsNoLock) && s.isolation == sql.LevelSerializable
@@ -70,13 +75,28 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	}
 }
 
+// ownsSnapshot reports whether the scope is a BeginTx that would read from the same snapshot on a pool, however old
+// that snapshot is.
+func (sc *Scope) ownsSnapshot() bool {
+	s := sc.session
+
+	isOwner := sc.savepoint != nil && sc.savepoint == s.snapshot.owner
+	hasUnseenReads := s.tx.HasRead.Load() || s.exposed.Load()
+
+	return isOwner && !hasUnseenReads && mayBeRepeatableRead(s.isolation)
+}
+
+func mayBeRepeatableRead(level sql.IsolationLevel) bool {
+	return level == sql.LevelDefault || level == sql.LevelRepeatableRead
+}
+
 // followsSnapshot reports whether the session has to check statements against the rules at the top of this file. It
 // does on a [SnapshotKeeper] if the inbox has chosen the isolation level, or if the level is REPEATABLE READ or not
 // known yet.
 func (s *Session) followsSnapshot() bool {
 	_, keeps := s.dialect.(SnapshotKeeper)
 
-	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
+	return keeps && (s.adapted || mayBeRepeatableRead(s.isolation))
 }
 
 // admitAccess records an access, and reports whether the table at the top of this file allows it. Code that has the
@@ -107,10 +127,28 @@ type snapshot struct {
 	taken    bool // a statement may have taken the snapshot
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 
+	owner *savepoint // the BeginTx that has the snapshot to itself, or nil
+
 	// Unlike the fields above, these fields are also tracked at a level that the inbox has chosen. hasRead says that a
 	// handler has sent a query without locks. needsGapLocks says that READ COMMITTED could have changed the result of a
 	// statement. See [Session.LocksAndReads].
 	hasRead, needsGapLocks bool
+}
+
+// noteOwner is called before [snapshot.admit] for a statement in sp, which is nil outside a nested transaction. A
+// BeginTx owns the snapshot if it has sent the first read, and every statement since. Any other statement ends that for
+// good: a pool would hide its writes from the BeginTx, and it may be the statement that really takes the snapshot,
+// because the server answers some reads without taking one.
+func (s *snapshot) noteOwner(sp *savepoint, access sqltext.Access) {
+	switch {
+	case access == sqltext.NoAccess:
+	case access == sqltext.UnknownAccess: // it may end the transaction, and so get a new snapshot on a pool
+		s.owner = nil
+	case !s.taken && sp != nil && sp.repeatable:
+		s.owner = sp
+	case sp != s.owner:
+		s.owner = nil
+	}
 }
 
 // admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.

@@ -26,6 +26,11 @@ const (
 	expose      = "take the transaction itself"
 	nextHandler = "begin the next handler"
 	ownQuery    = "run a query of the inbox"
+
+	beginCommitted  = "begin a nested transaction at READ COMMITTED"
+	beginRepeatable = "begin a nested transaction at REPEATABLE READ"
+	commitNested    = "commit the nested transaction"
+	switchScope     = "continue where the previous switch left, or outside the nested transaction"
 )
 
 type innoDB struct{ fakedb.Engine }
@@ -57,7 +62,7 @@ func newFixtureAt(t *testing.T, level sql.IsolationLevel) *fixture {
 func (f *fixture) steps(steps ...string) (err error) {
 	f.t.Helper()
 
-	sc := f.scope
+	sc, parked := f.scope, f.scope
 
 	for _, step := range steps {
 		f.ok(err)
@@ -65,6 +70,14 @@ func (f *fixture) steps(steps ...string) (err error) {
 		switch step {
 		case begin:
 			sc = f.beginIn(sc)
+		case beginCommitted:
+			sc, err = sc.Begin(f.t.Context(), sql.LevelReadCommitted)
+		case beginRepeatable:
+			sc, err = sc.Begin(f.t.Context(), sql.LevelRepeatableRead)
+		case commitNested:
+			sc, err = f.scope, sc.Commit()
+		case switchScope:
+			sc, parked = parked, sc
 		case expose:
 			err = f.session.Expose()
 		case nextHandler:
@@ -120,6 +133,22 @@ func TestIsolation(t *testing.T) {
 		"two nested reads when lowered":    {committed, serializable, []string{begin, readA, readB}},
 		"exposure when lowered":            {committed, serializable, []string{expose}},
 		"anything at the strictest level":  {serializable, same, []string{readA, update, readA, procedure, expose, nextHandler, copyRows}},
+
+		"a BeginTx owns its snapshot": {repeatable, same, []string{update, begin, readA, lockRow, readA, copyRows, readB, commitNested, update}},
+		"an owner at REPEATABLE READ": {repeatable, same, []string{beginRepeatable, readA, lockRow, readB}},
+		"an owner through a subquery": {repeatable, same, []string{begin, copyRows, readA}},
+		"no rows beside the owner":    {repeatable, same, []string{begin, readA, switchScope, selectOne, switchScope, lockRow, readB}},
+		"a BeginTx at READ COMMITTED": {repeatable, serializable, []string{beginCommitted, readA, lockRow, readB}},
+		"a read before a BeginTx":     {repeatable, serializable, []string{readA, begin, readB, lockRow, readB}},
+		"a read after the owner":      {repeatable, serializable, []string{begin, readA, lockRow, commitNested, readB}},
+		"a BeginTx after the owner":   {repeatable, serializable, []string{begin, readA, lockRow, commitNested, begin, readB}},
+		"a BeginTx beside the owner":  {repeatable, serializable, []string{begin, readA, switchScope, begin, readB, lockRow, readB}},
+		"a read beside the owner":     {repeatable, serializable, []string{begin, readA, switchScope, readB, switchScope, lockRow, readB}},
+		"a write beside the owner":    {repeatable, serializable, []string{begin, readA, switchScope, update, switchScope, readB}},
+		"a procedure of the owner":    {repeatable, serializable, []string{begin, readA, procedure}},
+		"the inbox beside the owner":  {repeatable, serializable, []string{begin, copyRows, ownQuery, readA}},
+		"exposure before a BeginTx":   {repeatable, serializable, []string{expose, begin, readA}},
+		"a handler after the owner":   {repeatable, committed, []string{begin, readA, commitNested, nextHandler, begin, readB}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -93,6 +93,11 @@ func (b *bank) audit(ctx context.Context, pause func()) error {
 	}
 	if b.readsFirst {
 		statements = []string{statements[2], statements[0], statements[1], statements[3]}
+
+		// Without this read, the transaction would have its own snapshot, and would stay at REPEATABLE READ.
+		if err := b.shop.repo.QueryRowContext(ctx, "SELECT count(*) FROM "+b.accounts+" WHERE id = 2").Scan(new(int)); err != nil {
+			return err
+		}
 	}
 
 	return b.shop.inLayersTx(ctx, nil, func(tx *sql.Tx) error {
