@@ -13,6 +13,11 @@ const (
 	maxKept      = 1024        // statements on the real pool; MySQL limits their number for the whole server
 	maxAllowance = 64          // bounds the delay that calls of Prepare without an execution cause
 	keepTimeout  = time.Minute // limits a preparation in the background
+
+	// A young statement may serve only a loop in one request. It is kept for as long again as it has lived, so that it
+	// hardly outlasts its Close.
+	youth       = time.Second
+	minKeepTime = 10 * time.Millisecond
 )
 
 // keeper prepares on the real pool the statements that the user keeps open. It must leave out a statement that the user
@@ -33,11 +38,11 @@ type keeper struct {
 	kept  map[string]*keptStmt
 }
 
-// text is shared by all virtual statements with the same query. keeper.mu guards its counters.
+// text is shared by all virtual statements with the same query. keeper.mu guards its fields.
 type text struct {
-	query     string
-	prepares  int // the user's calls of Prepare
-	allowance int // real statements that these calls still account for; negative if the text is kept
+	query      string
+	preparedAt time.Time // the user's latest Prepare, or zero
+	allowance  int       // real statements for which the calls of Prepare still account; negative if the text is kept
 }
 
 // keptStmt is a statement of the real pool. It stays open while it has users.
@@ -81,7 +86,7 @@ func (k *keeper) wasPrepared(t *text) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	return t.prepares > 0
+	return !t.preparedAt.IsZero()
 }
 
 // notePrepare records the user's Prepare. The user expects a new statement, so the pool's statement is dropped.
@@ -89,7 +94,7 @@ func (k *keeper) notePrepare(t *text) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	t.prepares++
+	t.preparedAt = time.Now()
 	t.allowance = min(max(t.allowance, 0)+1, maxAllowance)
 	k.drop(t.query)
 }
@@ -101,15 +106,15 @@ func (k *keeper) take(ctx context.Context, t *text, mayWait bool) *keptStmt {
 		return kept
 	}
 
-	prepares, isDue := k.spendAllowance(t)
+	preparedAt, isDue := k.spendAllowance(t)
 
 	switch {
 	case isDue && mayWait:
-		k.keep(ctx, t, prepares)
+		k.keep(ctx, t, preparedAt)
 
 		return k.share(t)
 	case isDue:
-		go k.keep(context.WithoutCancel(ctx), t, prepares)
+		go k.keep(context.WithoutCancel(ctx), t, preparedAt)
 	}
 
 	return nil
@@ -129,7 +134,7 @@ func (k *keeper) share(t *text) *keptStmt {
 
 // spendAllowance counts a real statement, and reports whether the pool should now prepare the text. That can fail, as for
 // a temporary table, so the tries become ever rarer.
-func (k *keeper) spendAllowance(t *text) (prepares int, isDue bool) {
+func (k *keeper) spendAllowance(t *text) (preparedAt time.Time, isDue bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -137,7 +142,7 @@ func (k *keeper) spendAllowance(t *text) (prepares int, isDue bool) {
 	excess := -t.allowance
 	isPowerOfTwo := excess > 0 && excess&(excess-1) == 0
 
-	return t.prepares, isPowerOfTwo
+	return t.preparedAt, isPowerOfTwo
 }
 
 func (k *keeper) refundAllowance(t *text) {
@@ -147,8 +152,8 @@ func (k *keeper) refundAllowance(t *text) {
 	t.allowance++
 }
 
-// keep prepares a text on the pool. prepares is the earlier value of t.prepares.
-func (k *keeper) keep(ctx context.Context, t *text, prepares int) {
+// keep prepares a text on the pool. preparedAt is the earlier value of t.preparedAt.
+func (k *keeper) keep(ctx context.Context, t *text, preparedAt time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
 
@@ -161,7 +166,7 @@ func (k *keeper) keep(ctx context.Context, t *text, prepares int) {
 	defer k.mu.Unlock()
 
 	kept := &keptStmt{stmt: prepared}
-	if isSuperseded := t.prepares != prepares || k.kept[t.query] != nil; isSuperseded {
+	if isSuperseded := !t.preparedAt.Equal(preparedAt) || k.kept[t.query] != nil; isSuperseded {
 		go kept.close()
 
 		return
@@ -170,6 +175,19 @@ func (k *keeper) keep(ctx context.Context, t *text, prepares int) {
 	k.shrinkTo(maxKept - 1)
 	k.kept[t.query] = kept
 	t.allowance = 0
+
+	if age := time.Since(preparedAt); age < youth {
+		time.AfterFunc(max(age, minKeepTime), func() { k.expire(t.query, kept) })
+	}
+}
+
+func (k *keeper) expire(query string, kept *keptStmt) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if k.kept[query] == kept {
+		k.drop(query)
+	}
 }
 
 // shrinkTo drops arbitrary statements until at most size remain. The caller holds k.mu.

@@ -4,6 +4,10 @@ import (
 	"runtime"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 )
 
 func TestKeeperLimitsItsStatements(t *testing.T) {
@@ -59,4 +63,40 @@ func TestStatementOfAConnIsPreparedOnceInItsSession(t *testing.T) {
 	f.ok(exec(f.plain, preparedRunner{stmt}, ""))
 	f.ok(exec(f.plain, preparedRunner{stmt}, ""))
 	f.Expect("pool: prepare "+insert, "pool: execute "+insert, "pool: execute "+insert)
+}
+
+func TestStatementOfALoopIsDroppedWithoutAGarbageCollection(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		k := newKeeper(newFixture(t).Pool)
+		looped := k.textOf(insert)
+
+		k.notePrepare(looped)
+		k.take(t.Context(), looped, true)
+		k.take(t.Context(), looped, true).users.Done()
+
+		<-time.After(minKeepTime)
+		synctest.Wait()
+
+		if k.share(looped) != nil {
+			t.Error("the statement is still kept")
+		}
+	})
+}
+
+func TestPrepareWaitsBrieflyForAFullPool(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.Pool.SetMaxOpenConns(2)
+
+		last, err := f.Pool.Conn(f.plain)
+		f.ok(err)
+		time.AfterFunc(fullPoolPatience/2, func() { _ = last.Close() })
+
+		_, err = f.db.PrepareContext(f.plain, "violation") //nolint:sqlclosecheck // it fails
+		f.is(err, fakedb.ErrViolation)
+	})
 }

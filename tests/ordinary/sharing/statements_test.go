@@ -75,9 +75,13 @@ func TestAKeptStatementStaysPreparedUntilItIsClosed(t *testing.T) {
 					return db.Lines(t, "SELECT prepare_time::text FROM pg_prepared_statements WHERE statement = '"+s.InsertEffect()+"'")
 				}
 
-				use()
-				use()
-				require.Eventually(t, "the statement is prepared", func() bool { return len(preparedAt()) == 1 })
+				require.Eventually(t, "the statement stays prepared", func() bool {
+					use()
+
+					const old = "SELECT count(*) FROM pg_prepared_statements WHERE statement = $1 AND prepare_time < now() - interval '2 s'"
+
+					return db.Int(t, old, s.InsertEffect()) == 1
+				})
 
 				first := preparedAt()
 				for range 3 {
