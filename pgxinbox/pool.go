@@ -29,8 +29,13 @@ type Pool struct {
 
 // NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
 // pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
+//
+// If pool has PrepareConn or BeforeAcquire, a handler's statement or transaction first calls AfterRelease and that hook,
+// with its own context. See https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#hooks-of-a-pgx-pool.
 func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
-	return &Pool{statements: statements{router: bridge.NewRouter(ib.DB()), outside: pool}, pool: pool}
+	router := withHooks(bridge.NewRouter(ib.DB()), pool)
+
+	return &Pool{statements: statements{router: router, outside: pool}, pool: pool}
 }
 
 // Ping checks the connection that a statement with this context would use.

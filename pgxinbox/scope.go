@@ -24,8 +24,11 @@ var (
 		"because it timed out or the handler ended it: %w", pgx.ErrTxClosed)
 )
 
-// idle is the status of a connection outside of a transaction.
-const idle = 'I'
+// The statuses of a connection.
+const (
+	idle          = 'I'
+	inTransaction = 'T' // that has not failed
+)
 
 // withConn calls fn with the connection. database/sql rolls back as soon as the context ends, which can be at any
 // moment. So every exchange with the server must go through withConn, one at a time. A statement then neither collides

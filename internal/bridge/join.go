@@ -25,6 +25,8 @@ import (
 type Router struct {
 	driver *join.Driver
 	outer  *join.Route // the route that began the caller's own transaction, or nil
+
+	findSetUp func(ctx context.Context) (SetUp, error) // see WithSetUp; may be nil
 }
 
 // NewRouter returns the router of db, which must be the result of Inbox.DB.
@@ -43,11 +45,16 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 		route.Report(&parsed)
 	}
 
-	if route.Scope != nil {
-		return &Scope{route.Scope}, nil, nil
+	if route.Scope == nil {
+		return nil, bypassOf(route), nil
 	}
 
-	return nil, bypassOf(route), nil
+	scope, err := r.setUp(ctx, route.Scope)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	return &Scope{scope}, nil, nil
 }
 
 // Scope is like [Router.Route], but returns no [Bypass].
@@ -71,6 +78,10 @@ func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Rout
 
 	if err == nil {
 		err = ctx.Err()
+	}
+
+	if err == nil && route.Scope != nil {
+		route.Scope, err = r.setUp(ctx, route.Scope)
 	}
 
 	if err == nil && route.Scope != nil {

@@ -12,6 +12,7 @@ import (
 type Leftovers struct {
 	count           atomic.Int32
 	unlessCommitted atomic.Bool
+	setUp           atomic.Bool
 }
 
 // Add counts n more leftovers. A negative n reports leftovers that have been removed from the session.
@@ -20,6 +21,10 @@ func (l *Leftovers) Add(n int) { l.count.Add(int32(n)) }
 // AddUnlessCommitted records a change that the handler is trusted to undo if its transaction commits. In a failed
 // transaction, the inbox may have refused the statement that undoes the change.
 func (l *Leftovers) AddUnlessCommitted() { l.unlessCommitted.Store(true) }
+
+// NoteSetUp records that the hooks of a pgx pool have set the session up. [Tx.End] then takes the connection away from
+// database/sql, which would hand it to a waiter without these hooks. If it belongs to the pgx pool, it returns there.
+func (l *Leftovers) NoteSetUp() { l.setUp.Store(true) }
 
 // Remain reports whether the session may still have leftovers after the transaction.
 func (l *Leftovers) Remain(committed bool) bool {

@@ -258,6 +258,11 @@ func (m *Member) NoteEarlyUnlock() {
 	m.transaction.p.Advice.WarnAt(advice.EarlyUnlock, m.Call.Event.Event, nil)
 }
 
+// NoteMissingSetUp implements [session.Handler].
+func (m *Member) NoteMissingSetUp() {
+	m.transaction.p.Advice.WarnAt(advice.SkippedPoolHook, m.Call.Event.Event, nil)
+}
+
 // AddOnceName adds the name of a step of inbox.Once, and reports whether the name is new.
 func (m *Member) AddOnceName(name string) bool {
 	m.mu.Lock()

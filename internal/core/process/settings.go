@@ -19,12 +19,17 @@ type settings struct {
 	polled    bool               // the handler has kept repeating a read at SERIALIZABLE
 
 	rolledBack bool // a deadlockWatch has ended an earlier transaction
+	refusals   int  // connections that a hook of the pool has refused
 }
+
+// maxRefusals ends the repetitions if a hook refuses the context, and not the connection.
+const maxRefusals = 3
 
 // adaptSettings changes the settings of a call after its transaction t has failed, and reports whether the transaction
 // is to be repeated. It looks for these causes, in this order:
 //
-//  1. The transaction was ended without any fault of the handler, see wasCutShort. The settings need no change.
+//  1. The transaction was ended without any fault of the handler, see wasCutShort, or a hook of the pool has refused its
+//     connection. The settings need no change.
 //  2. The handler's goroutines have overlapping transactions. They get longer turns.
 //  3. The handler has caught an error, such as a unique violation, and has continued although PostgreSQL had aborted
 //     the transaction. Its statements get guards, which are savepoints.
@@ -37,6 +42,12 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 
 	if t.wasCutShort() {
 		return true
+	}
+
+	if t.Session.NeedsAnotherConn() {
+		c.settings.refusals++
+
+		return c.settings.refusals <= maxRefusals
 	}
 
 	if t.Session.NeedsLongerTurns() && !c.settings.longTurns {

@@ -105,6 +105,9 @@ func (h *Handler) NoteEarlyUnlock() { h.UnlockedEarly.Store(true) }
 // NoteSerializable does nothing.
 func (*Handler) NoteSerializable() {}
 
+// NoteMissingSetUp does nothing.
+func (*Handler) NoteMissingSetUp() {}
+
 // NoteUnfitIsolation sets UnfitIsolation.
 func (h *Handler) NoteUnfitIsolation(sql.IsolationLevel) { h.UnfitIsolation.Store(true) }
 

@@ -24,6 +24,8 @@ type Handler interface {
 	NoteUnfitIsolation(kept sql.IsolationLevel)
 	// NoteSerializable is called by the statement for which the handler is repeated at SERIALIZABLE.
 	NoteSerializable()
+	// NoteMissingSetUp is called for a statement whose [SetUp] cannot run in a transaction.
+	NoteMissingSetUp()
 }
 
 // Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.
@@ -31,6 +33,7 @@ type Scope struct {
 	session   *Session
 	handler   Handler
 	savepoint *savepoint // nil for direct access
+	setUp     SetUp      // may be nil
 }
 
 // Scope returns the scope of a handler outside any savepoint.

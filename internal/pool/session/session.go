@@ -24,6 +24,7 @@
 //	leftovers.go   locks and settings that outlast the transaction
 //	staging.go     temporary tables that a commit clears
 //	prepared.go    statements that are prepared in the transaction
+//	setup.go       a pool's hooks, which may set a tenant
 //	idle.go        uses the connection while the handler does not
 //	demand.go      gives the transaction up when others wait for it
 package session
@@ -87,6 +88,7 @@ type Session struct {
 	snapshot  snapshot
 	polling   pollDetector
 	locks     sessionLocks
+	setUps    setUps
 	staging   []sqltext.Staging    // see Scope.noteStaging
 	stmts     map[string]*sql.Stmt // see Scope.Stmt
 }
@@ -121,6 +123,8 @@ func (s *Session) Settle() {
 		s.fail(errors.New("inbox: an InTx was still running, or a transaction of BeginTx was neither committed nor " +
 			"rolled back, when the handler returned"))
 	}
+
+	s.restoreRole()
 }
 
 // Expose is called before user code gets the sql.Tx itself, whose statements the session cannot see. It checks the

@@ -47,6 +47,10 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 		return st, err
 	}
 
+	if err := sc.runSetUp(ctx); err != nil {
+		return st, err
+	}
+
 	// The statement is admitted. Record what it may do.
 	if mayWrite {
 		sc.noteWrite()

@@ -30,19 +30,25 @@ type service struct {
 func newService(t *testing.T, connections int32, opts ...inbox.Option) *service {
 	t.Helper()
 
+	return newConfiguredService(t, func(config *pgxpool.Config) { config.MaxConns = connections }, opts...)
+}
+
+func newConfiguredService(t *testing.T, configure func(*pgxpool.Config), opts ...inbox.Option) *service {
+	t.Helper()
+
 	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	config, err := pgxpool.ParseConfig(db.DSN)
 	require.OK(t, err)
 
-	config.MaxConns = connections
+	configure(config)
 
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	require.OK(t, err)
 	t.Cleanup(pool.Close)
 
 	shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
-	shared.SetMaxOpenConns(int(connections))
+	shared.SetMaxOpenConns(int(config.MaxConns))
 	t.Cleanup(func() { shared.Close() })
 
 	opts = append([]inbox.Option{inbox.WithoutPreparedStatements(), fixture.Consumer("billing")}, opts...)

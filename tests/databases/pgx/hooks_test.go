@@ -1,0 +1,293 @@
+package pgx_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+type tenantKey struct{}
+
+func as(ctx context.Context, tenant string) context.Context {
+	return context.WithValue(ctx, tenantKey{}, tenant)
+}
+
+func tenantOf(ctx context.Context) string {
+	tenant, _ := ctx.Value(tenantKey{}).(string)
+
+	return tenant
+}
+
+// The tenants are roles that every server has. They have no privileges on the inbox's tables.
+var tenants = []string{"pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
+
+const whoAmI = `SELECT concat_ws('/', coalesce(current_setting('app.tenant', true), ''), current_user, current_setting('search_path'))`
+
+type prepareHook = func(context.Context, *pgx.Conn) (bool, error)
+
+// sets returns a hook that sets the tenant or, if the context has none, the fallback.
+func sets(setting, fallback string) prepareHook {
+	return func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		_, err := conn.Exec(ctx, "SELECT set_config($1, $2, false)", setting, cmp.Or(tenantOf(ctx), fallback))
+
+		return true, err
+	}
+}
+
+func onlyForTenants(hook prepareHook) prepareHook {
+	return func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		if tenantOf(ctx) == "" {
+			return true, nil
+		}
+
+		return hook(ctx, conn)
+	}
+}
+
+func sends(statement string) func(*pgx.Conn) bool {
+	return func(conn *pgx.Conn) bool {
+		_, err := conn.Exec(context.Background(), statement)
+
+		return err == nil
+	}
+}
+
+func ignoringContext(hook func(*pgx.Conn) bool) prepareHook {
+	return func(_ context.Context, conn *pgx.Conn) (bool, error) { return hook(conn), nil }
+}
+
+func isIdle(conn *pgx.Conn) bool { return conn.PgConn().TxStatus() == 'I' }
+
+var setTenant = sets("app.tenant", "")
+
+func setTenantIfChanged(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	notes := conn.PgConn().CustomData()
+	if notes["tenant"] == tenantOf(ctx) {
+		return true, nil
+	}
+
+	notes["tenant"] = tenantOf(ctx)
+
+	return setTenant(ctx, conn)
+}
+
+type hookCase struct {
+	prepare   prepareHook
+	release   func(*pgx.Conn) bool
+	isOlder   bool // prepare is the pool's BeforeAcquire
+	isSkipped bool
+}
+
+var hookCases = map[string]hookCase{
+	"none":                        {},
+	"a setting":                   {prepare: setTenant},
+	"a setting in BeforeAcquire":  {prepare: setTenant, isOlder: true},
+	"a setting that it remembers": {prepare: setTenantIfChanged},
+	"SET ROLE":                    {prepare: sets("role", "none")},
+	"search_path":                 {prepare: sets("search_path", "public")},
+	"a ping":                      {prepare: func(ctx context.Context, conn *pgx.Conn) (bool, error) { return conn.Ping(ctx) == nil, nil }},
+	"RESET ALL in AfterRelease":   {prepare: onlyForTenants(setTenant), release: sends("RESET ALL")},
+	"RESET ROLE in AfterRelease":  {prepare: onlyForTenants(sets("role", "")), release: sends("RESET ROLE")},
+	"an idle check":               {prepare: ignoringContext(isIdle), isSkipped: true},
+	"DISCARD ALL":                 {prepare: ignoringContext(sends("DISCARD ALL")), isSkipped: true},
+	"a transaction of its own":    {prepare: ignoringContext(sends("BEGIN; COMMIT")), isSkipped: true},
+
+	// The remedies of the warning skipped-pool-hook.
+	"an idle check in AfterRelease": {prepare: setTenant, release: isIdle},
+	"DISCARD ALL in AfterRelease":   {prepare: setTenant, release: sends("DISCARD ALL")},
+}
+
+func (c hookCase) start(t *testing.T, opts ...inbox.Option) (*service, *pgxinbox.Pool) {
+	t.Helper()
+
+	s := newConfiguredService(t, func(config *pgxpool.Config) {
+		config.MaxConns = 2
+		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // DISCARD ALL drops prepared statements
+		config.PrepareConn, config.AfterRelease = c.prepare, c.release
+
+		if c.isOlder {
+			config.PrepareConn = nil
+			config.BeforeAcquire = func(ctx context.Context, conn *pgx.Conn) bool { //nolint:staticcheck // still in use
+				usable, err := c.prepare(ctx, conn)
+
+				return usable && err == nil
+			}
+		}
+	}, opts...)
+
+	return s, pgxinbox.NewPool(s.Inbox, s.pool)
+}
+
+type anyPool interface {
+	Begin(ctx context.Context) (pgx.Tx, error)
+	QueryRow(ctx context.Context, query string, args ...any) pgx.Row
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+}
+
+// identities returns as whom each statement of a repository runs. The repository changes between two tenants and none.
+func identities(ctx context.Context, pool anyPool, n int) string {
+	var seen []string
+
+	note := func(row pgx.Row) {
+		var who string
+
+		err := row.Scan(&who)
+		seen = append(seen, fmt.Sprint(who, err))
+	}
+
+	own, other := as(ctx, tenants[n%len(tenants)]), as(ctx, tenants[(n+1)%len(tenants)])
+	note(pool.QueryRow(own, whoAmI))
+	note(pool.QueryRow(ctx, whoAmI))
+
+	for _, overlaps := range []bool{false, true} {
+		err := pgx.BeginFunc(other, pool, func(tx pgx.Tx) error {
+			note(tx.QueryRow(own, whoAmI)) // the context of Begin counts
+
+			if !overlaps {
+				return errDeclined
+			}
+
+			note(pool.QueryRow(own, whoAmI))
+			note(tx.QueryRow(own, whoAmI))
+
+			return nil
+		})
+		seen = append(seen, fmt.Sprint(err))
+	}
+
+	batch := new(pgx.Batch)
+	batch.Queue(whoAmI)
+	results := pool.SendBatch(own, batch)
+	note(results.QueryRow())
+
+	return fmt.Sprint(strings.Join(seen, "; "), results.Close())
+}
+
+var errDeclined = errors.New("declined")
+
+// https://github.com/jackc/pgx/issues/288
+func TestAHandlersStatementsGetThePoolsHooks(t *testing.T) {
+	t.Parallel()
+
+	const events = 12
+
+	for name, c := range hookCases {
+		for _, batchSize := range []int{1, events} {
+			t.Run(fmt.Sprintf("%s/batches of %d", name, batchSize), func(t *testing.T) {
+				t.Parallel()
+
+				s, pool := c.start(t, inbox.WithBatching(batchSize))
+
+				var onPool []string
+				for n := range tenants {
+					onPool = append(onPool, identities(t.Context(), s.pool, n))
+				}
+
+				require.OK(t, running.Concurrently(events, func(n int) error {
+					_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+						if got, want := identities(msg.Context(), pool, n), onPool[n%len(tenants)]; got != want {
+							return nil, fmt.Errorf("got %s, want %s", got, want)
+						}
+
+						if n%4 == 3 {
+							return nil, errDeclined
+						}
+
+						return []*message.Message{message.NewMessage("receipt "+msg.UUID, nil)}, nil // the inbox stores it
+					})(message.NewMessage(fmt.Sprint("order-", n), nil))
+					if errors.Is(err, errDeclined) {
+						return nil
+					}
+
+					return err
+				}))
+				s.requireRecorded(t, events-events/4)
+
+				for n, want := range onPool {
+					require.Equal(t, "the next request", identities(t.Context(), pool, n), want)
+				}
+
+				require.Equal(t, "the hook is reported as skipped", s.Log.Count("pgx pool's hook") == 1, c.isSkipped)
+			})
+		}
+	}
+}
+
+func queryAsTenant(pool anyPool) func(context.Context) error {
+	return func(ctx context.Context) error { return pool.QueryRow(as(ctx, tenants[0]), whoAmI).Scan(new(string)) }
+}
+
+func TestAHookThatRefuses(t *testing.T) {
+	t.Parallel()
+
+	var refusals, failures atomic.Int64
+
+	s, pool := hookCase{prepare: onlyForTenants(func(context.Context, *pgx.Conn) (bool, error) {
+		if failures.Add(-1) >= 0 {
+			return true, errDeclined
+		}
+
+		return refusals.Add(-1) < 0, nil
+	})}.start(t)
+
+	failures.Store(1)
+	require.ErrorIs(t, s.Handle("during the trial", queryAsTenant(pool)), errDeclined)
+	require.OK(t, s.Handle("accepted", queryAsTenant(pool)))
+
+	failures.Store(1)
+	require.ErrorIs(t, s.Handle("an error", queryAsTenant(pool)), errDeclined)
+
+	refusals.Store(2)
+	require.OK(t, s.Handle("on another connection", queryAsTenant(pool)))
+
+	refusals.Store(100)
+	require.ErrorNames(t, s.Handle("every connection", queryAsTenant(pool)), "hook", "refused")
+	s.requireRecorded(t, 2)
+}
+
+func TestTheOutboxRunsAsTheInboxsRole(t *testing.T) {
+	t.Parallel()
+
+	var role string
+
+	s, pool := hookCases["SET ROLE"].start(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
+		return running.NewPubSub(t), tx.QueryRow("SELECT current_setting('role')").Scan(&role)
+	}))
+
+	router, orders := running.NewRouter(t), running.NewBroker()
+	router.AddMiddleware(s.Inbox.Middleware)
+	router.AddHandler("billing", "orders", orders, "receipts", running.NewPubSub(t), func(msg *message.Message) ([]*message.Message, error) {
+		return []*message.Message{message.NewMessage("receipt", nil)}, queryAsTenant(pool)(msg.Context())
+	})
+	running.Run(t, router)
+
+	orders.DeliverIDs(t, "order-1")
+	require.Equal(t, "role", role, "none")
+}
+
+func TestATenantDoesNotStayInTheInboxsOwnPool(t *testing.T) {
+	t.Parallel()
+
+	s, _ := hookCases["a setting"].start(t)
+	s.SetMaxOpenConns(1)
+
+	before, separate := s.Lines(t, whoAmI), fixture.New(t, s.DB, fixture.Consumer("billing"))
+
+	require.OK(t, separate.Handle("order-1", queryAsTenant(pgxinbox.NewPool(separate.Inbox, s.pool))))
+	require.Equal(t, "the next request", s.Lines(t, whoAmI), before)
+}
