@@ -30,8 +30,9 @@ type Pool struct {
 // NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
 // pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
 //
-// If pool has PrepareConn or BeforeAcquire, a handler's statement or transaction first calls AfterRelease and that hook,
-// with its own context. See https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#hooks-of-a-pgx-pool.
+// If the pool's PrepareConn or BeforeAcquire reads a value of its context, such as a tenant, each statement or transaction
+// of a handler first calls AfterRelease and that hook. See
+// https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#hooks-of-a-pgx-pool.
 func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
 	router := withHooks(bridge.NewRouter(ib.DB()), pool)
 

@@ -7,14 +7,23 @@ import (
 )
 
 // SetUp prepares a handler's connection as the client's pool would for a statement or a transaction with this context.
-// It may call [Scope.Raw].
-type SetUp func(ctx context.Context, scope *Scope) error
+// The zero value does nothing.
+type SetUp struct {
+	Run       func(ctx context.Context, scope *Scope) error // may call Raw, HasOpenBeginTx and Retire
+	IsDefault bool                                          // the context asks for nothing, such as a tenant
+	IsMissing bool                                          // the pool's set-up cannot run in a transaction, so the inbox warns
+}
+
+// HasOpenBeginTx reports whether a transaction of the user is open.
+func (s *Scope) HasOpenBeginTx() bool { return s.scope.HasOpenBeginTx() }
+
+// Retire has the connection closed after the handler's transaction.
+func (s *Scope) Retire() { s.scope.Tx().Leftovers.Add(1) }
 
 // ErrRefusedConn is the error of a [SetUp] that asks for another connection.
 var ErrRefusedConn = session.ErrRefusedConn
 
-// WithSetUp returns a router that asks find for a [SetUp] before a statement or a transaction joins a handler. If find
-// returns nil, the pool's set-up cannot run in a transaction, and the inbox warns.
+// WithSetUp returns a router that asks find for a [SetUp] before a statement or a transaction joins a handler.
 func (r Router) WithSetUp(find func(ctx context.Context) (SetUp, error)) Router {
 	r.findSetUp = find
 
@@ -33,15 +42,17 @@ func (r Router) setUp(ctx context.Context, scope *session.Scope) (*session.Scope
 		return nil, err
 	}
 
-	if setUp == nil {
+	if setUp.IsMissing {
 		scope.NoteMissingSetUp()
+	}
 
+	if setUp.Run == nil {
 		return scope, nil
 	}
 
-	return scope.WithSetUp(func(current context.Context, sc *session.Scope) error {
+	run := func(current context.Context, sc *session.Scope) error {
 		if ctx.Err() == nil {
-			return setUp(ctx, &Scope{sc})
+			return setUp.Run(ctx, &Scope{sc})
 		}
 
 		// A transaction of pgx outlives the context of its beginning.
@@ -49,6 +60,8 @@ func (r Router) setUp(ctx context.Context, scope *session.Scope) (*session.Scope
 		defer cancel()
 		defer context.AfterFunc(current, cancel)()
 
-		return setUp(lasting, &Scope{sc})
-	}), nil
+		return setUp.Run(lasting, &Scope{sc})
+	}
+
+	return scope.WithSetUp(&session.SetUp{Run: run, IsDefault: setUp.IsDefault}), nil
 }

@@ -33,7 +33,7 @@ type Scope struct {
 	session   *Session
 	handler   Handler
 	savepoint *savepoint // nil for direct access
-	setUp     SetUp      // may be nil
+	setUp     *SetUp     // may be nil
 }
 
 // Scope returns the scope of a handler outside any savepoint.

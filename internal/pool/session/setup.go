@@ -15,10 +15,14 @@ import (
 // ErrRefusedConn is the error of a [SetUp] that asks for another connection. The inbox repeats the handler a few times.
 var ErrRefusedConn = errors.New("inbox: a hook of the pool has refused the handler's connection")
 
-// SetUp sets the connection up for statements or for a nested transaction. It has exclusive use of the connection.
-type SetUp func(ctx context.Context, sc *Scope) error
+// SetUp sets the connection up for statements or for a nested transaction.
+type SetUp struct {
+	Run func(ctx context.Context, sc *Scope) error // has exclusive use of the connection
+	// IsDefault says that the context asks for nothing, such as a tenant. That must not undo the handler's own SET LOCAL.
+	IsDefault bool
+}
 
-// roleKeeper is a dialect in which a set-up can change the role.
+// roleKeeper is a dialect in which a set-up can change the role, with the schemas in which it finds tables.
 type roleKeeper interface {
 	Role(ctx context.Context, tx *store.Tx) (string, error)
 	SetRole(ctx context.Context, tx *store.Tx, role string) error
@@ -28,20 +32,35 @@ type setUps struct {
 	count   int
 	role    string // before the first set-up
 	pending bool   // the role has to be restored
+	special bool   // a set-up that is not the default has run
 }
 
 // WithSetUp returns a scope that calls setUp before each statement and each nested transaction.
-func (sc *Scope) WithSetUp(setUp SetUp) *Scope {
+func (sc *Scope) WithSetUp(setUp *SetUp) *Scope {
 	with := *sc
 	with.setUp = setUp
 
 	return &with
 }
 
-// runSetUp calls the scope's set-up, if it has one. A nested transaction keeps its set-up until another interferes.
+func (sc *Scope) needsSetUp() bool {
+	s := sc.session
+
+	switch {
+	case sc.setUp == nil:
+		return false
+	case sc.savepoint != nil: // a nested transaction keeps its set-up until another set-up interferes
+		return sc.savepoint.setUps != s.setUps.count
+	case sc.setUp.IsDefault:
+		return s.setUps.special || !s.MayHaveWritten()
+	default:
+		return true
+	}
+}
+
 func (sc *Scope) runSetUp(ctx context.Context) error {
 	s := sc.session
-	if sc.setUp == nil || sc.savepoint != nil && sc.savepoint.setUps == s.setUps.count {
+	if !sc.needsSetUp() {
 		return nil
 	}
 
@@ -54,7 +73,8 @@ func (sc *Scope) runSetUp(ctx context.Context) error {
 	if err == nil {
 		s.setUps.count++
 		s.setUps.pending = true
-		err = sc.setUp(ctx, sc)
+		s.setUps.special = s.setUps.special || !sc.setUp.IsDefault
+		err = sc.setUp.Run(ctx, sc)
 	}
 
 	if errors.Is(err, ErrRefusedConn) && ctx.Err() == nil {
@@ -67,6 +87,16 @@ func (sc *Scope) runSetUp(ctx context.Context) error {
 
 	return nil
 }
+
+// noteUndoneSetUps is called before the rollback of sp. If that undoes a set-up, a hook's notes about the session are wrong.
+func (s *Session) noteUndoneSetUps(sp *savepoint) {
+	if sp.setUps != s.setUps.count {
+		s.tx.Leftovers.Add(1)
+	}
+}
+
+// HasOpenBeginTx reports whether a transaction of the user is open. Only a [SetUp] may call it.
+func (sc *Scope) HasOpenBeginTx() bool { return sc.session.outermostBeginTx() != nil }
 
 func (s *Session) saveRole(ctx context.Context) (err error) {
 	if dialect, ok := s.dialect.(roleKeeper); ok && s.setUps.count == 0 {

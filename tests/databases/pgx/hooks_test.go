@@ -103,9 +103,12 @@ var hookCases = map[string]hookCase{
 	"a ping":                      {prepare: func(ctx context.Context, conn *pgx.Conn) (bool, error) { return conn.Ping(ctx) == nil, nil }},
 	"RESET ALL in AfterRelease":   {prepare: onlyForTenants(setTenant), release: sends("RESET ALL")},
 	"RESET ROLE in AfterRelease":  {prepare: onlyForTenants(sets("role", "")), release: sends("RESET ROLE")},
-	"an idle check":               {prepare: ignoringContext(isIdle), isSkipped: true},
-	"DISCARD ALL":                 {prepare: ignoringContext(sends("DISCARD ALL")), isSkipped: true},
-	"a transaction of its own":    {prepare: ignoringContext(sends("BEGIN; COMMIT")), isSkipped: true},
+	"an idle check":               {prepare: ignoringContext(isIdle)},
+	"DISCARD ALL":                 {prepare: ignoringContext(sends("DISCARD ALL"))},
+	"a transaction of its own":    {prepare: ignoringContext(sends("BEGIN; COMMIT"))},
+	"an idle check for tenants":   {prepare: onlyForTenants(ignoringContext(isIdle)), isSkipped: true},
+	"DISCARD ALL for tenants":     {prepare: onlyForTenants(ignoringContext(sends("DISCARD ALL"))), isSkipped: true},
+	"a transaction for tenants":   {prepare: onlyForTenants(ignoringContext(sends("BEGIN; COMMIT"))), isSkipped: true},
 
 	// The remedies of the warning skipped-pool-hook.
 	"an idle check in AfterRelease": {prepare: setTenant, release: isIdle},
@@ -263,10 +266,16 @@ func TestAHookThatRefuses(t *testing.T) {
 func TestTheOutboxRunsAsTheInboxsRole(t *testing.T) {
 	t.Parallel()
 
-	var role string
+	for _, hook := range []string{"SET ROLE", "search_path"} {
+		testOutbox(t, hookCases[hook])
+	}
+}
 
-	s, pool := hookCases["SET ROLE"].start(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
-		return running.NewPubSub(t), tx.QueryRow("SELECT current_setting('role')").Scan(&role)
+func testOutbox(t *testing.T, c hookCase) {
+	var got, want string
+
+	s, pool := c.start(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
+		return running.NewPubSub(t), tx.QueryRow(whoAmI).Scan(&got)
 	}))
 
 	router, orders := running.NewRouter(t), running.NewBroker()
@@ -277,7 +286,8 @@ func TestTheOutboxRunsAsTheInboxsRole(t *testing.T) {
 	running.Run(t, router)
 
 	orders.DeliverIDs(t, "order-1")
-	require.Equal(t, "role", role, "none")
+	require.OK(t, pool.QueryRow(t.Context(), whoAmI).Scan(&want))
+	require.Equal(t, "the outbox's session", got, want)
 }
 
 func TestATenantDoesNotStayInTheInboxsOwnPool(t *testing.T) {
@@ -290,4 +300,46 @@ func TestATenantDoesNotStayInTheInboxsOwnPool(t *testing.T) {
 
 	require.OK(t, separate.Handle("order-1", queryAsTenant(pgxinbox.NewPool(separate.Inbox, s.pool))))
 	require.Equal(t, "the next request", s.Lines(t, whoAmI), before)
+}
+
+func TestAHookLeavesTheHandlersOwnSettings(t *testing.T) {
+	t.Parallel()
+
+	const set, show = "SELECT set_config('app.tenant', 'own', true)", "SHOW app.tenant"
+
+	var got string
+
+	s, pool := hookCases["a setting"].start(t)
+	require.OK(t, s.Handle("no tenant in the context", func(ctx context.Context) error {
+		return cmp.Or(pool.QueryRow(ctx, set).Scan(nil), pool.QueryRow(ctx, show).Scan(&got))
+	}))
+	require.Equal(t, "the handler's tenant", got, "own")
+
+	s, pool = hookCase{prepare: sets("app.user", ""), release: sends("RESET ALL")}.start(t)
+	require.OK(t, s.Handle("a read beside a transaction", func(ctx context.Context) error {
+		return pgx.BeginFunc(as(ctx, tenants[0]), pool, func(tx pgx.Tx) error {
+			return cmp.Or(tx.QueryRow(ctx, set).Scan(nil), queryAsTenant(pool)(ctx), tx.QueryRow(ctx, show).Scan(&got))
+		})
+	}))
+	require.Equal(t, "the transaction's tenant", got, "own")
+}
+
+func TestARequestGetsItsTenantAfterARollbackHasUndoneAHook(t *testing.T) {
+	t.Parallel()
+
+	s, pool := hookCases["a setting that it remembers"].start(t)
+
+	require.OK(t, s.Handle("order-1", func(ctx context.Context) error {
+		tx, err := pool.Begin(as(ctx, tenants[1]))
+		if err != nil {
+			return err
+		}
+
+		return errors.Join(queryAsTenant(pool)(ctx), tx.Rollback(ctx))
+	}))
+
+	var got string
+
+	require.OK(t, pool.QueryRow(as(t.Context(), tenants[0]), "SHOW app.tenant").Scan(&got))
+	require.Equal(t, "tenant", got, tenants[0])
 }
