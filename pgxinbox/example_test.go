@@ -28,7 +28,8 @@ func Example() {
 	}
 	defer pool.Close()
 
-	db := stdlib.OpenDBFromPool(pool)
+	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
+	db.SetMaxIdleConns(0)
 	db.SetMaxOpenConns(int(pool.Config().MaxConns))
 
 	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements(), inbox.WithBatching(256))

@@ -201,7 +201,11 @@ func pgxStack(t *testing.T, dsn string) stack {
 	queryRow := pool.QueryRow
 	join := func(ib *inbox.Inbox) { queryRow = pgxinbox.NewPool(ib, pool).QueryRow }
 
-	return stack{stdlib.OpenDBFromPool(pool), join, func(ctx context.Context) (string, error) {
+	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
+	db.SetMaxIdleConns(0)
+	db.SetMaxOpenConns(int(pool.Config().MaxConns))
+
+	return stack{db, join, func(ctx context.Context) (string, error) {
 		var noon time.Time
 
 		err := queryRow(ctx, insertOne+" RETURNING TIMESTAMP '2026-01-01 12:00:00'").Scan(&noon)

@@ -2,6 +2,7 @@ package adoption_test
 
 import (
 	"context"
+	"database/sql"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,7 +24,8 @@ type Charges struct {
 }
 
 func newInboxOnPgx(pool *pgxpool.Pool) (*inbox.Inbox, *Charges, error) {
-	db := stdlib.OpenDBFromPool(pool)
+	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
+	db.SetMaxIdleConns(0)
 	db.SetMaxOpenConns(int(pool.Config().MaxConns))
 
 	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements())

@@ -204,7 +204,8 @@ func layersPgx(t *testing.T, s *shop) string {
 	t.Cleanup(pool.Close)
 
 	shared := *s.pool
-	shared.DB = stdlib.OpenDBFromPool(pool)
+	shared.DB = sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
+	shared.SetMaxIdleConns(0)
 	shared.SetMaxOpenConns(int(pool.Config().MaxConns))
 	t.Cleanup(func() { require.OK(t, shared.Close()) })
 
