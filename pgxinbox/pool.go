@@ -32,7 +32,7 @@ type Pool struct {
 //
 // If the pool's PrepareConn or BeforeAcquire reads a value of its context, such as a tenant, each statement or transaction
 // of a handler first calls AfterRelease and that hook. See
-// https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#hooks-of-a-pgx-pool.
+// https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#hooks-of-a-pgx-pool
 func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
 	router := withHooks(bridge.NewRouter(ib.DB()), pool)
 
