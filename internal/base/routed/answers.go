@@ -22,6 +22,9 @@ func AnswerOf(msg *message.Message) Answer { return Answer{msg.Acked(), msg.Nack
 // IsGiven reports whether the message has been acked or nacked.
 func (a Answer) IsGiven() bool { return a.acked == nil || isClosed(a.acked) || isClosed(a.nacked) }
 
+// IsAck reports whether the message has been acked. It is false for the zero value.
+func (a Answer) IsAck() bool { return isClosed(a.acked) }
+
 // Await waits for the answer. It returns false after a nack, or when ctx ends.
 func (a Answer) Await(ctx context.Context) (acked bool) {
 	if a.acked == nil {

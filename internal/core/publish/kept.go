@@ -18,6 +18,9 @@ import (
 // ErrUnpublished marks every error of [Publishers.PublishKept].
 var ErrUnpublished = errors.New("the transaction is committed, and its messages stay saved until they are published")
 
+// ErrClosed marks the error of a publisher that has been closed, as a router does when any of its handlers stops.
+var ErrClosed = errors.New("the publisher is closed")
+
 // Destination is where a kept message goes.
 type Destination struct{ Publisher, Topic string }
 
@@ -84,6 +87,10 @@ func (ps *Publishers) publish(
 	}
 
 	err = markRefusal(identity.Usable(err))
+	if err != nil && publisher.isClosed() && !errors.Is(err, ErrRefused) {
+		err = fmt.Errorf("%w: %w", ErrClosed, err)
+	}
+
 	if err != nil {
 		return WithAddedMetadata(p.Messages, given), err
 	}

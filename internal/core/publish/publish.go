@@ -108,6 +108,13 @@ func (p *Publisher) Close() error {
 	return p.broker.Close()
 }
 
+func (p *Publisher) isClosed() bool {
+	p.all.mu.RLock()
+	defer p.all.mu.RUnlock()
+
+	return p.closed
+}
+
 type decoratorKey struct{}
 
 // WithDecorator returns a context whose messages are passed to decorate before they are kept. A stored message has no

@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -52,6 +53,13 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 
 	report := watcherOf(messages[i])
 	result := Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
+
+	if w := takeWithheld(topic, messages); w != nil {
+		result.Err = cmp.Or(w.answer, ErrWithheld)
+		report(result)
+
+		return w.answer
+	}
 
 	err := broker.Publish(topic, messages...)
 	if err != nil {

@@ -26,10 +26,14 @@ func Stamp(o *wire.Outputs) {
 //
 // Outputs without a stamp, which an earlier version has stored, never wait.
 func Row(o wire.Outputs) store.Outputs {
-	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
-	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
+	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits(o)}
+}
 
-	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.HasStamp()}
+func waits(o wire.Outputs) bool {
+	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
+	keptWait := slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
+
+	return (returnedWait || keptWait) && o.HasStamp()
 }
 
 // shape tells the versions of one commit's outputs apart without reading their payloads. Outputs change only by losing

@@ -91,6 +91,8 @@ func (r *Relay) Save() {
 	r.saving.Lock()
 	defer r.saving.Unlock()
 
+	r.logAbandoned()
+
 	changes := r.unsavedChanges()
 	if len(changes) == 0 {
 		return

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -127,6 +128,10 @@ func (p *progress) beginTurn(d Delivery, callLimit time.Duration) {
 	p.noteCall(callLimit)
 	p.turnAt = p.calledAt
 	p.isResending = d.isResend()
+
+	if !d.isResend() && !d.hasInboxSubscriber() {
+		p.answer = routed.AnswerOf(d.Message)
+	}
 }
 
 func (r *Relay) endTurn(p *progress) {
