@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -54,6 +55,10 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 
 		if topic != "" && result.Topic == topic && slices.Equal(message.Messages(result.Messages).IDs(), uuids) {
 			r.update(p, func() { p.noteResult(result) })
+		}
+
+		if errors.Is(result.Err, publish.ErrWithheld) { // the process may exit before the next save
+			r.Save()
 		}
 	})
 }
