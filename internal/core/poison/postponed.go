@@ -1,0 +1,42 @@
+package poison
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// maxPostponements is how often a committed event may arrive with a context that has ended. It is below
+// maxStaleArrivals, so that the event is not poisoned.
+const maxPostponements = maxStaleArrivals / 2
+
+// CanNack reports whether a nack of msg causes a redelivery. It does not for a middleware's copy of the message.
+func CanNack(ctx context.Context, msg *message.Message) bool {
+	d := deliveryOf(ctx)
+
+	return d != nil && d.msg == msg
+}
+
+// Postpone nacks a committed event, whose redelivery is to publish its messages. It requires [CanNack].
+func Postpone(ctx context.Context) {
+	d := deliveryOf(ctx)
+	if d.postponed != nil {
+		d.postponed.Add(keyOf(d.msg))
+	}
+
+	d.msg.Nack()
+}
+
+// revive gives a live context to a postponed message that keeps returning with its ended context, so that it publishes.
+func (f *filter) revive(msg *message.Message) {
+	key := keyOf(msg)
+	if f.postponed.Count(key) == 0 {
+		return
+	}
+
+	f.postponed.Add(key)
+
+	if f.postponed.Take(key, maxPostponements) {
+		msg.SetContext(context.WithoutCancel(msg.Context()))
+	}
+}
