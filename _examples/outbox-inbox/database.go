@@ -36,6 +36,15 @@ CREATE TABLE {schema}.deliveries (
 	event_id text NOT NULL
 );`
 
+// keepOrder adds a trigger to a topic's table. watermill-sql sorts messages by transaction id, which a handler gets
+// before it locks any row. Without the trigger, its message could overtake that of an earlier change to the same row.
+const keepOrder = `
+CREATE OR REPLACE FUNCTION {schema}.keep_order() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+	NEW.transaction_id := greatest(NEW.transaction_id, (pg_snapshot_xmax(pg_current_snapshot())::text::bigint - 1)::text::xid8);
+	RETURN NEW;
+END $$;
+CREATE TRIGGER keep_order BEFORE INSERT ON {schema}."watermill_%s" FOR EACH ROW EXECUTE FUNCTION {schema}.keep_order();`
+
 // query puts the schema's name into a statement. The name only contains letters, digits and underscores.
 func (c config) query(text string) string {
 	return strings.ReplaceAll(text, "{schema}", pq.QuoteIdentifier(c.schema()))
@@ -67,6 +76,10 @@ func (s *setting) createTables(ctx context.Context) error {
 
 		// This creates the topic's table. A publisher cannot do so in a transaction.
 		if err := errors.Join(subscriber.SubscribeInitialize(topic), subscriber.Close()); err != nil {
+			return err
+		}
+
+		if _, err := s.db.ExecContext(ctx, s.query(fmt.Sprintf(keepOrder, topic))); err != nil {
 			return err
 		}
 	}

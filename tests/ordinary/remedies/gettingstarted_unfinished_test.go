@@ -2,11 +2,14 @@ package remedies_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -20,6 +23,13 @@ func TestGettingStartedUnfinishedHandlers(t *testing.T) {
 		run:     guideOtherContext,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
+	}, {
+		name:    "saving only a real refusal",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Save only the other service's own refusal, and return every other error."},
+		run:     guideDeclinedInAShutdown,
+		problem: "map[0 declined:1 1 declined:1], 0 poisoned",
+		want:    "map[0 paid:1 1 declined:1], 0 poisoned",
 	}, {
 		name:    "keeping a write despite a nack",
 		page:    "docs/getting-started.md",
@@ -60,6 +70,66 @@ func guideOtherContext(_ *testing.T, s *shop) string {
 			return nil
 		}
 	})
+}
+
+// guideDeclinedInAShutdown has a provider that refuses only order 1. The process's context ends in the call for order 0.
+func guideDeclinedInAShutdown(t *testing.T, s *shop) string {
+	errRefused := errors.New("the card is refused")
+
+	start := func(s *shop, pay message.NoPublishHandlerFunc) (stop func()) {
+		s.open()
+		s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+			switch err := pay(msg); {
+			case err == nil:
+				return s.write(msg.Context(), string(msg.Payload)+" paid")
+			case s.follows && !errors.Is(err, errRefused):
+				return err
+			default:
+				return s.write(msg.Context(), string(msg.Payload)+" declined")
+			}
+		})
+
+		return s.run()
+	}
+
+	process, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+
+	stop := start(s, func(*message.Message) error {
+		shutDown()
+
+		return process.Err()
+	})
+
+	order := newOrder(0)
+	interrupted := order.Copy()
+	interrupted.SetContext(process)
+	s.source <- interrupted
+
+	require.Eventually(t, "the interrupted delivery's end", func() bool {
+		select {
+		case <-interrupted.Acked():
+			return true
+		case <-interrupted.Nacked():
+			return true
+		default:
+			return false
+		}
+	})
+	stop()
+
+	next := newShop(t, s.db, s.follows)
+	next.broker = s.broker
+	start(next, func(msg *message.Message) error {
+		if numberOf(msg) == 1 {
+			return errRefused
+		}
+
+		return nil
+	})
+	next.deliver(order, newOrder(1))
+
+	return fmt.Sprintf("%v, %d poisoned", s.db.Effects(t), s.broker.distinct("poison"))
 }
 
 func guideNack(_ *testing.T, s *shop) string {
