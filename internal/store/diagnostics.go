@@ -22,10 +22,12 @@ type Diagnostics interface {
 	LatestUntimedSources(ctx context.Context, tx *Tx, latest int) ([]string, error)
 }
 
-// OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.
+// OutboxDiagnostics is implemented by engines on which watermill-sql sorts messages by transaction id.
 type OutboxDiagnostics interface {
 	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
 	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+	// UnorderedOutboxes returns watermill-sql's message tables that lack the trigger of docs/databases.md.
+	UnorderedOutboxes(ctx context.Context, tx *Tx) ([]string, error)
 }
 
 // RiskQuery is a query that detects a risk, with the texts that describe the risk.

@@ -25,7 +25,8 @@ are not working.
 Use the service's DSN: the command checks the settings of the connected role,
 and would advise granting write privileges even to a read-only role.
 The command changes nothing. Its exit code is 1 if it finds a problem. Hints on
-performance go to the standard error, and do not change the exit code.`,
+performance and on an outbox's order go to the standard error, and do not change
+the exit code.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.waits.isCheck.Store(true)

@@ -57,6 +57,19 @@ func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk
 	}}, nil
 }
 
+// UnorderedOutboxes returns watermill-sql's message tables that lack the trigger of docs/databases.md. Users may rename
+// the trigger, so any enabled trigger counts whose function mentions the column, and whose tgtype has the bits for
+// FOR EACH ROW (1), BEFORE (2) and INSERT (4).
+func (Engine) UnorderedOutboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string],
+		`SELECT o.relation FROM (`+outboxColumns+`) AS o (relation, attribute)
+		WHERE o.attribute = 'transaction_id' AND NOT EXISTS (
+			SELECT FROM pg_catalog.pg_trigger AS t JOIN pg_catalog.pg_proc AS p ON p.oid = t.tgfoid
+			WHERE t.tgrelid::regclass::text = o.relation AND t.tgenabled IN ('O', 'A') AND t.tgtype & 7 = 7
+				AND p.prosrc ~* 'transaction_id')
+		ORDER BY 1`)
+}
+
 // outboxColumns finds watermill-sql's offset and message tables by their columns, because their names are configurable.
 // It considers the readable tables in the search path and in the inbox's schema. PostgreSQL 12 has no xid8, and so no
 // such tables.

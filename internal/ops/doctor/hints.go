@@ -26,8 +26,8 @@ var sampledKeys = identity.Key{0xff, 0xe0}
 
 type hintsKey struct{}
 
-// WithHints returns a context with which Check also passes advice on performance to report. A hint is not a finding,
-// because programs treat every finding as a problem.
+// WithHints returns a context with which Check also passes hints to report: advice that not every service needs. A hint
+// is not a finding, because programs treat every finding as a problem.
 func WithHints(ctx context.Context, report func(name, text string)) context.Context {
 	return context.WithValue(ctx, hintsKey{}, report)
 }
@@ -42,6 +42,35 @@ func (d Doctor) reportHints(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	defer cancel()
 
+	d.hintAtOutboxOrder(ctx, report)
+	d.hintAtRandomIDs(ctx, report)
+}
+
+// hintAtOutboxOrder names the tables in which a handler's message can overtake earlier messages. The database does not
+// show whether a handler publishes to them, or whether their order matters.
+func (d Doctor) hintAtOutboxOrder(ctx context.Context, report func(name, text string)) {
+	diagnostics, ok := d.Diagnostics.(store.OutboxDiagnostics)
+	if !ok {
+		return
+	}
+
+	tables, err := store.Query(ctx, d.DB, func(tx *store.Tx) ([]string, error) {
+		return diagnostics.UnorderedOutboxes(ctx, tx)
+	})
+	if err != nil || len(tables) == 0 { // a hint must not make the check fail
+		return
+	}
+
+	for i, table := range tables {
+		tables[i] = identity.Printable(table)
+	}
+
+	report("outbox-order", fmt.Sprintf("a handler's messages can overtake earlier messages in these tables of "+
+		"watermill-sql: %s; add the trigger from \"The order of an outbox\" in docs/databases.md",
+		strings.Join(tables, ", ")))
+}
+
+func (d Doctor) hintAtRandomIDs(ctx context.Context, report func(name, text string)) {
 	sources, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]string, error) { return d.randomSources(ctx, tx) })
 	if err != nil || len(sources) == 0 { // a hint must not make the check fail
 		return

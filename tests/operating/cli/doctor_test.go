@@ -3,10 +3,13 @@ package cli_test
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -47,6 +50,49 @@ func TestDoctor(t *testing.T) {
 
 		objects, _ = s.run(t, done, "doctor", ignore, "--json")
 		require.Equal(t, "JSON without findings", objects, "")
+	})
+}
+
+func TestDoctorsHintAtAnOutboxsOrder(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "is no problem, and ends with the trigger", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		findings, err := s.ib.Check(t.Context())
+		require.OK(t, err)
+
+		ignore := "--ignore=retention"
+		for _, f := range findings {
+			ignore += "," + f.Name
+		}
+
+		hints := func(ignore string) string {
+			_, text := s.run(t, done, "doctor", ignore)
+
+			return text
+		}
+
+		inSchema := testdb.Reopen(t, db.Engine, db.DSN+"&search_path="+db.Schema, db.Schema)
+		sub, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(inSchema.DB), wsql.SubscriberConfig{
+			SchemaAdapter: wsql.DefaultPostgreSQLSchema{}, OffsetsAdapter: wsql.DefaultPostgreSQLOffsetsAdapter{},
+		}, nil)
+		require.OK(t, err)
+		require.OK(t, sub.SubscribeInitialize("outbox"))
+		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "The order of an outbox")
+		require.Equal(t, "ignored hints", hints(ignore+",outbox-order"), "")
+
+		page, err := os.ReadFile("../../../docs/databases.md")
+		require.OK(t, err)
+
+		_, section, _ := strings.Cut(string(page), "# The order of an outbox\n")
+		_, trigger, _ := strings.Cut(section, "```sql\n")
+		trigger, _, _ = strings.Cut(trigger, "```")
+		inSchema.Exec(t, trigger)
+		require.Equal(t, "hints with the trigger", hints(ignore), "")
+
+		require.OK(t, sub.SubscribeInitialize("Second.Topic"))
+		inSchema.Exec(t, "ALTER TABLE watermill_outbox DISABLE TRIGGER keep_order")
+		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "watermill_Second.Topic")
 	})
 }
 
