@@ -4,17 +4,22 @@ import (
 	"context"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/core/interrupt"
 )
 
 // maxPostponements is how often a committed event may arrive with a context that has ended. It is below
 // maxStaleArrivals, so that the event is not poisoned.
 const maxPostponements = maxStaleArrivals / 2
 
-// CanNack reports whether a nack of msg causes a redelivery. It does not for a middleware's copy of the message.
+// CanNack reports whether a nack of msg is a harmless way to get a redelivery. It is not for a middleware's copy of the
+// message, for a GoChannel, or for watermill-http, whose caller gets an error and may never try again.
 func CanNack(ctx context.Context, msg *message.Message) bool {
 	d := deliveryOf(ctx)
+	hasBroker := interrupt.IsPossible(ctx) && message.SubscriberNameFromCtx(ctx) != "http.Subscriber"
 
-	return d != nil && d.msg == msg
+	return d != nil && d.msg == msg && hasBroker && !routed.IsAcked(msg)
 }
 
 // Postpone nacks a committed event, whose redelivery is to publish its messages. It requires [CanNack].

@@ -245,3 +245,25 @@ func TestACancelledDeliveryThatCommits(t *testing.T) {
 		p.awaitOutputs("1")
 	})
 }
+
+// webhooks has the name that a router gives to watermill-http's subscriber.
+type webhooks struct{ running.Broker }
+
+func (webhooks) String() string { return "http.Subscriber" }
+
+func TestAWebRequestIsNotNackedForItsOutputs(t *testing.T) {
+	t.Parallel()
+
+	p, requests := startProducer(t, testdb.Open(t, testdb.Default()), time.Hour, everyWay["published"]), running.NewBroker()
+	p.Router.AddHandler("webhooks", "/orders", webhooks{requests}, "returned", p.events, p.handle)
+	require.OK(t, p.Router.RunHandlers(t.Context()))
+
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+
+	require.Equal(t, "acked after a hang-up", isAcked(context.WithValue(ctx, cancelKey{}, hangUp), t, requests, "1"), true)
+	require.Equal(t, "outputs", p.outlet.arrived(), p.outputsOf("1"))
+
+	p.outlet.refuses.Store(true)
+	require.Equal(t, "acked during an error", isAcked(t.Context(), t, requests, "2"), true)
+}
