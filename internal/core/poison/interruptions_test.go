@@ -103,3 +103,41 @@ func TestTheFourthDeliveryIsPoisonedAlthoughTheThirdIsInItsGracePeriod(t *testin
 		deliveries.Wait()
 	})
 }
+
+func TestAnotherProcessCallsTheHandlerOfARepublishedCopy(t *testing.T) {
+	t.Parallel()
+
+	for _, keepsMetadata := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := 0
+			h := FailuresOnly(swallow, func(msg *message.Message) ([]*message.Message, error) {
+				calls++
+				<-msg.Context().Done()
+
+				return nil, context.Canceled
+			})
+			deliver := func(msg *message.Message) {
+				ctx, cancel := context.WithCancel(t.Context())
+				defer time.AfterFunc(30*time.Second, cancel).Stop()
+
+				msg.SetContext(ctx)
+				_, _ = h(msg)
+			}
+
+			for range maxOverruns {
+				deliver(message.NewMessage("1", nil))
+			}
+
+			republished := message.NewMessage("1", nil)
+			if keepsMetadata {
+				republished.Metadata.Set(routed.PoisonReasonKey, overrunError().Error())
+			} else {
+				<-time.After(oldOverrun + time.Second)
+			}
+
+			if deliver(republished); calls != maxOverruns+1 {
+				t.Errorf("with the copy's metadata: %t: the handler was not called", keepsMetadata)
+			}
+		})
+	}
+}
