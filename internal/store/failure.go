@@ -34,11 +34,11 @@ func classify(e evidence) verdict {
 		return excuseAttempt
 	case e.ownStatement && e.meaning == Missing: // a deployment mistake, reported as ErrNotMigrated
 		return countAttempt
-	case !fromInbox && e.broken && e.reruns >= maxReruns:
+	case !fromInbox && (e.broken || e.timedOut) && e.reruns >= maxReruns:
 		return countAttempt
 	case e.probe == notProbed && worthProbing:
 		return probeFirst
-	case e.probe == unavailable:
+	case e.probe == unavailable, e.probe == stalled && e.timedOut:
 		return holdMessage
 	case fromInbox && (mayBeOutage || e.meaning == Forbidden): // even after a successful probe
 		return holdMessage
@@ -56,8 +56,8 @@ func classify(e evidence) verdict {
 	}
 }
 
-// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes
-// the server would crash it again and again.
+// maxReruns limits how often a handler is repeated after a broken connection or a timeout. Without a limit, a handler
+// that crashes or stalls the server would do so again and again.
 const maxReruns = 3
 
 // verdict is the response to a failure.
@@ -75,7 +75,7 @@ type evidence struct {
 	origin  Origin
 	meaning Meaning // the class of the error's code
 	probe   health
-	reruns  int // how often the handler was already repeated after its connection broke
+	reruns  int // how often the handler was already repeated, see maxReruns
 
 	ownStatement  bool // the error comes from the inbox's own statement or commit
 	broken        bool // the inbox's own connection broke
@@ -102,6 +102,7 @@ const (
 	notProbed   health = iota
 	healthy            // every probe since the work began has succeeded
 	unavailable        // a probe has failed since the work began
+	stalled            // a probe has succeeded only after a silence, which may explain a timeout
 )
 
 // gatherEvidence returns the evidence that is available without a probe.
@@ -131,6 +132,7 @@ type Failure struct {
 	Origin        Origin
 	Broken        bool // the transaction's connection broke
 	NoDeadLetters bool // the failed message would be nacked, not stored
+	Waits         bool // a probe decides about a timeout, so the message may be held beyond it
 }
 
 func (f *Failure) Error() string { return f.Err.Error() }

@@ -71,7 +71,7 @@ type holdState struct {
 	keyOutages KeyOutages
 	outages    *Outages // the outages of the shard on which the key was last found
 	deadline   time.Time
-	reruns     int           // how often the handler was repeated after its connection broke
+	reruns     int           // how often the handler was repeated, see maxReruns
 	migrated   bool          // the work has been repeated after a migration
 	backoff    time.Duration // the next pause, while probes succeed but the server rejects the work
 }
@@ -94,10 +94,12 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 	case e.noTransaction && errors.Is(err, errPoolClosed): // a closed pool never recovers
 		return excusedError{f.Err}
 	case e.origin == FromHandler && e.timedOut:
-		// The handler has no time left for a probe, so the next transaction has to wait for a probe instead.
+		// The server may be silent, so the next transaction has to wait for a probe.
 		h.keyOutages.locate(ctx).needsProbe.Store(true)
 
-		return f.Err
+		if !f.Waits || ctx.Err() != nil {
+			return f.Err
+		}
 	case errors.Is(err, ErrNotMigrated) && e.ownStatement && !h.migrated:
 		return h.awaitMigration(ctx, f.Err)
 	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Settings.CheckTables(ctx, db) != nil:
@@ -121,8 +123,8 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 	}
 }
 
-// probeAfterFailure waits until the key's shard is available. It returns unavailable if an outage has ended since the
-// work began, and otherwise healthy.
+// probeAfterFailure waits until the key's shard is available. It returns the worst result of the probes since the work
+// began.
 func (h *holdState) probeAfterFailure(ctx context.Context, e evidence, began time.Time) (health, error) {
 	h.outages = h.keyOutages.locate(ctx)
 	h.outages.prepareProbe(e)
@@ -134,6 +136,8 @@ func (h *holdState) probeAfterFailure(ctx context.Context, e evidence, began tim
 		return notProbed, err
 	case recovered.After(began):
 		return unavailable, nil
+	case h.outages.stalledMilli.Load() > began.UnixMilli():
+		return stalled, nil
 	default:
 		return healthy, nil
 	}
@@ -171,7 +175,7 @@ func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 // backOff waits before the work is repeated, unless an outage explains the failure. It returns an error if the message
 // cannot be held any longer.
 func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error {
-	if e.origin == FromHandler && e.broken {
+	if e.origin == FromHandler && (e.broken || e.timedOut) {
 		h.reruns++
 	}
 

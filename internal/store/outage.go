@@ -39,6 +39,7 @@ type Outages struct {
 	timedOut       atomic.Bool  // a handler's transaction has timed out since the last successful probe
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
+	stalledMilli   atomic.Int64 // when a probe last succeeded after a silence
 
 	migrating *semaphore.Weighted // a lock, held while a goroutine waits for a pending migration
 
@@ -173,7 +174,13 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 		kind = spaceProbe
 	}
 
+	_, waitsForPool := o.db.poolInUse()
+
 	err := o.probe(ctx, kind)
+	if err == nil && !waitsForPool && time.Since(start) > o.silence() {
+		o.stalledMilli.Store(time.Now().UnixMilli())
+	}
+
 	if err != nil && kind == spaceProbe {
 		o.needsSpace.Store(true)
 	}

@@ -18,6 +18,9 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
 	defer cancel()
 
+	finishSweep := o.sweepIfSilent(ctx)
+	defer finishSweep()
+
 	// After a restart or failover, every idle connection may be useless. Each try discards one of them.
 	for retriesLeft := o.db.Pool.Stats().Idle; ; retriesLeft-- {
 		err := o.probeOnce(ctx, kind)

@@ -80,10 +80,15 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 	t := m.transaction
 	c := m.Call
 
+	t.running.Store(m)
+
+	if err := c.checkEarlierCommits(); err != nil {
+		return err
+	}
+
 	m.ran = true
 	m.steps = t.p.Timed.stopwatch(c)
 	t.unfinished = m
-	t.running.Store(m)
 
 	// After any failure, the events of a batch run again, so a batch can do without savepoints.
 	mayOmitSavepoints := t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0

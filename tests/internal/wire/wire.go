@@ -2,6 +2,7 @@
 package wire
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"sync"
@@ -14,14 +15,16 @@ type Wire struct {
 	Dialed     atomic.Int64 // connections that clients have asked for
 	RoundTrips atomic.Int64 // requests that a server has begun to answer
 
-	listener net.Listener
-	untilCut atomic.Int64 // transfers, see CutAt
+	listener  net.Listener
+	untilCut  atomic.Int64           // transfers, see CutAt
+	lastWords atomic.Pointer[[]byte] // see VanishAfter
 
 	mu     sync.Mutex
 	target string        // empty: there is no server
 	silent chan struct{} // closed when bytes pass; nil: they do
 	delay  time.Duration
 	open   map[net.Conn]struct{}
+	host   *host
 	pipes  sync.WaitGroup
 }
 
@@ -32,7 +35,7 @@ func New(target string) (*Wire, error) {
 		return nil, err
 	}
 
-	w := &Wire{listener: listener, target: target, open: make(map[net.Conn]struct{})}
+	w := &Wire{listener: listener, target: target, host: new(host), open: make(map[net.Conn]struct{})}
 	w.pipes.Go(w.accept)
 
 	return w, nil
@@ -71,13 +74,15 @@ func (w *Wire) accept() {
 		}
 
 		w.open[client], w.open[server] = struct{}{}, struct{}{}
+		h := w.host
+		h.servers = append(h.servers, server)
 		w.mu.Unlock()
 
 		var asked atomic.Bool
 
-		w.pipes.Go(func() { w.pipe(client, server, func() { asked.Store(true) }) })
+		w.pipes.Go(func() { w.pipe(h, client, server, func() { asked.Store(true) }) })
 		w.pipes.Go(func() {
-			w.pipe(server, client, func() {
+			w.pipe(h, server, client, func() {
 				if asked.Swap(false) {
 					w.RoundTrips.Add(1)
 				}
@@ -98,8 +103,15 @@ func (w *Wire) dial() (net.Conn, error) {
 const atOnce = 32 << 10
 
 // pipe calls passing before it passes bytes on.
-func (w *Wire) pipe(from, to net.Conn, passing func()) {
-	defer w.close(from, to)
+func (w *Wire) pipe(h *host, from, to net.Conn, passing func()) {
+	defer func() {
+		if h.gone.Load() {
+			_, _ = io.Copy(io.Discard, from)
+			w.close(from)
+		} else {
+			w.close(from, to)
+		}
+	}()
 
 	buffer := make([]byte, atOnce)
 
@@ -119,8 +131,20 @@ func (w *Wire) pipe(from, to net.Conn, passing func()) {
 			<-silent
 		}
 
+		if h.gone.Load() {
+			return
+		}
+
 		if n > 0 {
 			passing()
+		}
+
+		if text := w.lastWords.Load(); text != nil && bytes.Contains(bytes.ToLower(buffer[:n]), *text) && w.lastWords.CompareAndSwap(text, nil) {
+			h.gone.Store(true)
+			_, _ = to.Write(buffer[:n])
+			w.Vanish()
+
+			return
 		}
 
 		if _, failed := to.Write(buffer[:n]); err != nil || failed != nil {

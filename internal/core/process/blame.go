@@ -1,0 +1,52 @@
+package process
+
+import (
+	"context"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/core/interrupt"
+	"github.com/watermill-inbox/inbox/internal/core/poison"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// failure returns err as a [store.Failure], which says whether the handler or the database may have caused it.
+func (t *Transaction) failure(ctx context.Context, err error) error {
+	c := t.first.Call
+	f := &store.Failure{Err: err, Broken: t.lost, NoDeadLetters: !c.IsDispatched(), Waits: c.waitsAfterTimeout()}
+
+	userCodeHasRun := t.running.Load() != nil
+	isOutOfTime := ctx.Err() != nil || errors.Is(err, store.ErrStalled)
+	mayBeCommitted := t.sentCommit && (isOutOfTime || t.lost)
+
+	switch {
+	case mayBeCommitted && userCodeHasRun && f.Waits && !t.Store.Batch: // the next claim finds out
+		c.unansweredCommits = append(c.unansweredCommits, err)
+	case userCodeHasRun, errors.Is(err, interrupt.ErrStopped), isOutOfTime && !f.Waits:
+		f.Origin = store.FromHandler
+	}
+
+	return f
+}
+
+// waitsAfterTimeout reports whether a call finds out why its time is up, instead of failing at once. That matters if a
+// poison queue would take the error. SQLite has no server that could go silent.
+func (c *Call) waitsAfterTimeout() bool {
+	hasOtherLimit := c.IsDispatched() || c.Watchdog != nil || c.Nested
+
+	return !hasOtherLimit && poison.IsRedelivered(c.Context) && !c.DB.Engine.OneWriter()
+}
+
+// maxUnansweredCommits ends the repetitions of a handler whose own work stalls the commit, as a deferred trigger can.
+const maxUnansweredCommits = 3
+
+// checkEarlierCommits is called after a claim, which proves that the call's earlier commits have failed.
+func (c *Call) checkEarlierCommits() error {
+	if len(c.unansweredCommits) < maxUnansweredCommits {
+		return nil
+	}
+
+	err := c.unansweredCommits[0]
+	c.unansweredCommits = nil
+
+	return err
+}
