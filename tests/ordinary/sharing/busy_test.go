@@ -97,10 +97,21 @@ func testWays(t *testing.T, engine testdb.Engine, names []string) {
 		t.Run(name+"/on the pool", func(t *testing.T) { testBusyPool(t, testdb.Open(t, engine), w) })
 
 		for _, size := range []int{roomyPool, fullPool} {
-			t.Run(fmt.Sprintf("%s/with %d connections", name, size), func(t *testing.T) { testBusyInbox(t, testdb.Open(t, engine), w, size) })
+			for form, opts := range forms {
+				if isSampled := (size == fullPool) == (opts == nil); !isSampled && running.SamplesEngines() {
+					continue
+				}
+
+				t.Run(fmt.Sprintf("%s/with %d connections and %s", name, size, form), func(t *testing.T) {
+					testBusyInbox(t, testdb.Open(t, engine), w, size, opts...)
+				})
+			}
 		}
 	}
 }
+
+// forms are the two ways in which the inbox ends a deadlock outside the database.
+var forms = map[string][]inbox.Option{"the deadlock watch": nil, "WithTxTimeout": {inbox.WithTxTimeout(40 * time.Second)}}
 
 func exceptionFor(db *testdb.DB, op operation) (e exception, found bool) {
 	if db.Engine.Dialect == inbox.MySQL {
