@@ -1,6 +1,7 @@
 package readme
 
 import (
+	"cmp"
 	"net"
 	"testing"
 	"time"
@@ -26,6 +27,15 @@ var brokers = []string{"rabbitmq", "kafka", "nats"}
 type client struct {
 	Broker, URL string
 	IsPreset    bool // otherwise it is Watermill's own client
+
+	isKeyed bool
+}
+
+// keyed returns a client whose preset subscribers keep each account's order.
+func (c client) keyed() client {
+	c.isKeyed = true
+
+	return c
 }
 
 // patientNATS lets a preset connect on a busy machine, where the client's 2 s can pass before the process runs again.
@@ -41,12 +51,18 @@ func (c client) newPublisher() (message.Publisher, error) {
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewPublisher(c.rabbitMQConfig(), watermill.NopLogger{})
 	case c.Broker == "kafka" && c.IsPreset:
-		return kafka.NewDurablePublisher(c.URL, kafka.WithClientConfig(c.dialOnlyURL))
+		return kafka.NewDurablePublisher(c.URL, kafka.WithClientConfig(c.dialOnlyURL), kafka.WithOrderingKey(accountOf))
 	case c.Broker == "kafka":
 		config := wmkafka.DefaultSaramaSyncPublisherConfig()
 		c.dialOnlyURL(config)
 
-		return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{c.URL}, OverwriteSaramaConfig: config}, nil)
+		byAccount := wmkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
+			return cmp.Or(accountOf(msg), msg.UUID), nil
+		})
+
+		return wmkafka.NewPublisher(wmkafka.PublisherConfig{
+			Brokers: []string{c.URL}, Marshaler: byAccount, OverwriteSaramaConfig: config,
+		}, nil)
 	case c.IsPreset:
 		return nats.NewDurablePublisher(c.URL, patientNATS)
 	default:
@@ -56,6 +72,8 @@ func (c client) newPublisher() (message.Publisher, error) {
 
 func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 	switch {
+	case c.Broker == "rabbitmq" && c.IsPreset && c.isKeyed:
+		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithOrderingKey(accountOf))
 	case c.Broker == "rabbitmq" && c.IsPreset:
 		return amqp.NewDurableSubscriber(c.URL, topic)
 	case c.Broker == "rabbitmq":
@@ -70,6 +88,8 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 		return wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
 			Brokers: []string{c.URL}, ConsumerGroup: topic, OverwriteSaramaConfig: config,
 		}, nil)
+	case c.IsPreset && c.isKeyed:
+		return nats.NewDurableSubscriber(c.URL, topic, patientNATS, nats.WithOrderingKey(accountOf))
 	case c.IsPreset:
 		return nats.NewDurableSubscriber(c.URL, topic, patientNATS)
 	default:

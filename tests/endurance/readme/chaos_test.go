@@ -91,8 +91,61 @@ func TestChaos(t *testing.T) {
 
 				p := startProducer(f)
 				injectFaults(f, p)
-				f.account(p.finish())
+
+				ids := p.finish()
+				f.awaitOutputs(p.entries)
+				f.account(ids)
+				f.judgeOutputs(p.entries)
 			})
+
+			t.Run(broker+"/"+name+" in a clean deployment", func(t *testing.T) {
+				t.Parallel()
+				deployCleanly(newFleet(t, broker, isPreset))
+			})
+		}
+	}
+}
+
+// deployCleanly replaces an instance whose handlers are running, and allows no copy of an output. A cancellation during a
+// publish may double an output, so the old instance finishes no entry before its shutdown, and the fleet has no other fault.
+func deployCleanly(f *fleet) {
+	const entries = 3 * accounts
+
+	f.spec.Call = 200 * time.Millisecond // lets a redelivery reach the new instance before the commit
+	f.spec.HoldsEntries = true
+	f.start()
+
+	for n := range entries {
+		require.OK(f.t, f.publish("entries", entryID(n)))
+	}
+
+	inFlight := 1
+	if f.spec.Client.IsPreset {
+		inFlight = accounts
+	}
+
+	for range inFlight {
+		require.AwaitWithin(f.t, patience, "a call of the ledger", f.live[0].Lines)
+	}
+
+	f.spec.Call = 0
+	f.spec.HoldsEntries = false
+
+	if f.spec.Client.Broker == "kafka" { // a rebalance could cancel the new instance's deliveries at any moment
+		f.stop()
+		f.start()
+	} else {
+		f.start()
+		f.stop()
+	}
+
+	f.awaitOutputs(entries)
+	f.stop()
+	f.judgeOutputs(entries)
+
+	for _, way := range ways {
+		if got, want := len(f.outputs(way)), len(entriesWith(way, entries)); got != want {
+			f.t.Errorf("%s: %d entries have %d outputs, want no copies", way, want, got)
 		}
 	}
 }
@@ -132,7 +185,8 @@ func injectFaults(f *fleet, p *producer) {
 
 // producer publishes events of all kinds at a steady rate, and some events twice.
 type producer struct {
-	stop func()
+	stop    func()
+	entries int // how many the ledger has been sent; read it after stop
 
 	mu  sync.Mutex
 	ids []string
@@ -175,7 +229,24 @@ func startProducer(f *fleet) *producer {
 		}
 	})
 
+	producing.Go(func() { // each account has entries that could overtake a delayed output
+		for ; ctx.Err() == nil; <-time.After(4 * interval) {
+			if p.entries-len(byEvent(f.booked())) < 4*accounts {
+				p.publishEntry(f)
+			}
+		}
+	})
+
 	return p
+}
+
+func (p *producer) publishEntry(f *fleet) {
+	id := entryID(p.entries)
+	if err := f.publish("entries", id); err != nil {
+		f.t.Errorf("publishing %s: %v", id, err)
+	}
+
+	p.entries++
 }
 
 func (p *producer) publish(f *fleet, topic, id string, twice bool) {

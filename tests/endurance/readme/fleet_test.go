@@ -35,6 +35,7 @@ type fleet struct {
 
 	producer                     message.Publisher
 	receipts, reported, poisoned func() []*message.Message
+	booked, balances             func() []*message.Message // the ledger's outputs
 }
 
 var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
@@ -69,6 +70,7 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	}
 	f.spec.Client.provision(t, f.spec.Prefix+"orders")
 	f.spec.Client.provision(t, f.spec.Prefix+"reports")
+	f.spec.Client.provision(t, f.spec.Prefix+"entries")
 	t.Cleanup(f.showLogOfFailure)
 
 	f.producer, err = direct.newPublisher()
@@ -78,6 +80,8 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	f.receipts = collect(t, direct, f.spec.Prefix+"receipts")
 	f.reported = collect(t, direct, f.spec.Prefix+"reported")
 	f.poisoned = collect(t, direct, f.spec.Prefix+"poison")
+	f.booked = collect(t, direct.keyed(), f.spec.Prefix+"booked")
+	f.balances = collect(t, direct.keyed(), f.spec.Prefix+"balances")
 
 	return f
 }

@@ -1,6 +1,9 @@
 // Package readme takes the README's service through deployments and outages, on Watermill's own subscribers and on the
 // presets of RabbitMQ, Kafka and NATS. Each instance is a process, and adds only its table to the README's options.
 //
+// No fault may lose or repeat an event's effect, or lose an output. Behind a preset, the outputs of a key must keep their
+// order. A clean deployment must not double an output either.
+//
 // `make test_full` runs each fault once. `make chaos` repeats the faults in a random order for its whole duration.
 package readme
 
@@ -21,6 +24,6 @@ var (
 
 func TestMain(m *testing.M) {
 	process.Main(instanceVariable, serve)
-	running.SetParallel(16) // a fleet mostly waits for timeouts
+	running.SetParallel(17) // a fleet mostly waits for timeouts
 	m.Run()
 }

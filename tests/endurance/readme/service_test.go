@@ -34,6 +34,7 @@ const (
 	quits    = "quits"    // returns nil when its context ends
 	logs     = "logs"     // only logs the error of its statement after that end
 	report   = "report"   // goes to the busy handler, whose receipts the broker may refuse
+	entry    = "entry"    // goes to the ledger
 )
 
 func kindOf(id string) string {
@@ -54,12 +55,13 @@ type instanceSpec struct {
 	DSN, Table   string
 	Prefix       string // of the topics
 	InsertEffect string
-	Refusal      string // while this file exists, the topic "reported" refuses messages
+	Refusal      string // while this file exists, the topics "reported" and "booked" refuse messages
 	Hang         string // while this file exists, the kinds quits and logs wait, and write their ids to it
 	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
 	PrintsCalls  bool
+	HoldsEntries bool // the ledger prints a line for each entry, and finishes it only in the shutdown
 	ClosesRouter bool // otherwise a shutdown cancels the context of Run
 	IsUnfiltered bool // the poison queue lacks FailuresOnly
 }
@@ -88,10 +90,11 @@ func serve(spec instanceSpec) error {
 	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour)))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
-	router.AddMiddleware(poisonQueue, countCalls, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(patience))
+	router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(patience))
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
 	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
+	addLedger(router, ib, h)
 
 	go func() {
 		<-router.Running()
@@ -131,19 +134,27 @@ type refusing struct {
 var errUnauthorized = errors.New("the topic is not authorized")
 
 func (r refusing) Publish(topic string, messages ...*message.Message) error {
-	if _, err := os.Stat(r.spec.Refusal); err == nil && topic == r.spec.Prefix+"reported" {
+	mayRefuse := topic == r.spec.Prefix+"reported" || topic == r.spec.Prefix+"booked"
+	if _, err := os.Stat(r.spec.Refusal); err == nil && mayRefuse {
 		return errUnauthorized
 	}
 
 	return r.Publisher.Publish(topic, messages...)
 }
 
-type callsKey struct{}
+// delivery is what Retry and the inbox hide from a handler.
+type delivery struct {
+	calls     int
+	cancelled <-chan struct{} // by the subscriber, without the grace period
+}
 
-// countCalls lets a handler count its calls for one delivery.
-func countCalls(h message.HandlerFunc) message.HandlerFunc {
+type deliveryKey struct{}
+
+func deliveryOf(ctx context.Context) *delivery { return ctx.Value(deliveryKey{}).(*delivery) }
+
+func noteDelivery(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		msg.SetContext(context.WithValue(msg.Context(), callsKey{}, new(int)))
+		msg.SetContext(context.WithValue(msg.Context(), deliveryKey{}, &delivery{cancelled: msg.Context().Done()}))
 
 		return h(msg)
 	}
@@ -198,11 +209,11 @@ func (h *handlers) charge(msg *message.Message) error {
 		return err
 	}
 
-	calls := ctx.Value(callsKey{}).(*int)
-	*calls++
+	d := deliveryOf(ctx)
+	d.calls++
 
 	switch kind := kindOf(msg.UUID); {
-	case kind == declined, kind == flaky && *calls == 1:
+	case kind == declined, kind == flaky && d.calls == 1:
 		return errors.New("the card was declined")
 	case kind == cancels:
 		return context.Canceled

@@ -1,0 +1,155 @@
+package readme
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// accounts is the number of ordering keys. Entries go to the accounts in turn.
+const accounts = 3
+
+func entryID(n int) string { return fmt.Sprintf("%s-%d", entry, n) }
+
+// accountOf returns the ordering key of an entry or its output. Other messages have no key.
+func accountOf(msg *message.Message) string {
+	n, isEntry := strings.CutPrefix(string(msg.Payload), entry+"-")
+	if !isEntry {
+		return ""
+	}
+
+	return strconv.Itoa(must(strconv.Atoi(n)) % accounts)
+}
+
+// An entry has one output for each way to publish, which the output names in its metadata.
+const (
+	wayKey = "way"
+
+	viaOpen   = "published through a publisher that stays open"
+	viaShared = "published through the router's publisher"
+	viaReturn = "returned"
+)
+
+var ways = []string{viaOpen, viaShared, viaReturn}
+
+// quietAccount returns no messages. The router nacks if it cannot publish those, which would hide a wrong ack of the inbox.
+const quietAccount = 1
+
+// entriesWith returns those of the first n entries that have an output of this way.
+func entriesWith(way string, n int) (ids []string) {
+	for i := range n {
+		if way != viaReturn || i%accounts != quietAccount {
+			ids = append(ids, entryID(i))
+		}
+	}
+
+	return ids
+}
+
+// ledger is the part of the service whose outputs have an order.
+type ledger struct {
+	*handlers
+
+	shared message.Publisher
+	closed <-chan struct{} // when the router has closed shared
+}
+
+// addLedger adds two handlers with the same publisher. In a shutdown, the idle handler stops first, and the router then
+// closes the publisher under the other handler.
+func addLedger(router *message.Router, ib *inbox.Inbox, h *handlers) {
+	c, prefix := h.spec.Client, h.spec.Prefix
+	broker := &closable{Publisher: must(c.newPublisher()), isSafe: c.IsPreset, closed: make(chan struct{})}
+	l := &ledger{handlers: h, shared: must(ib.Publisher("ledger", refusing{broker, h.spec})), closed: broker.closed}
+	entries := must(c.keyed().newSubscriber(prefix + "entries"))
+	nothing := gochannel.NewGoChannel(gochannel.Config{}, nil)
+
+	router.AddHandler("ledger", prefix+"entries", entries, prefix+"balances", l.shared, l.book)
+	router.AddHandler("idle", "corrections", nothing, prefix+"balances", l.shared, l.book)
+}
+
+func (l *ledger) book(msg *message.Message) ([]*message.Message, error) {
+	if _, err := l.db.ExecContext(msg.Context(), l.spec.InsertEffect, msg.UUID); err != nil {
+		return nil, err
+	}
+
+	if err := l.events.Publish(l.spec.Prefix+"booked", newOutput(msg, viaOpen)); err != nil {
+		return nil, err
+	}
+
+	if err := l.shared.Publish(l.spec.Prefix+"booked", newOutput(msg, viaShared)); err != nil {
+		return nil, err
+	}
+
+	if l.spec.HoldsEntries {
+		l.awaitShutdown(msg.Context())
+	}
+
+	if err := callService(msg.Context(), l.spec.Call); err != nil {
+		return nil, err
+	}
+
+	if accountOf(msg) == strconv.Itoa(quietAccount) {
+		return nil, nil
+	}
+
+	return []*message.Message{newOutput(msg, viaReturn)}, nil
+}
+
+// awaitShutdown returns when a shutdown has closed the publisher, and has cancelled the delivery. A preset drains instead.
+func (l *ledger) awaitShutdown(ctx context.Context) {
+	fmt.Println("holding")
+	<-l.closed
+
+	if !l.spec.Client.IsPreset {
+		<-deliveryOf(ctx).cancelled
+	}
+}
+
+func newOutput(msg *message.Message, way string) *message.Message {
+	output := message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload)
+	output.Metadata.Set(wayKey, way)
+
+	return output
+}
+
+// closable is a publisher that signals its Close.
+type closable struct {
+	message.Publisher
+
+	isSafe bool // Close may overlap Publish, which is a data race in Watermill's Kafka publisher
+	closed chan struct{}
+
+	mu       sync.RWMutex
+	isClosed bool
+}
+
+func (c *closable) Publish(topic string, messages ...*message.Message) error {
+	if !c.isSafe {
+		c.mu.RLock()
+		defer c.mu.RUnlock()
+	}
+
+	return c.Publisher.Publish(topic, messages...)
+}
+
+func (c *closable) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.isClosed {
+		return nil
+	}
+
+	c.isClosed = true
+	defer close(c.closed)
+
+	return c.Publisher.Close()
+}

@@ -1,0 +1,90 @@
+package readme
+
+import (
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// outputs returns the ledger's outputs of one way. Those of an account are in the broker's order.
+func (f *fleet) outputs(way string) []*message.Message {
+	all := slices.Concat(f.booked(), f.balances())
+
+	return slices.DeleteFunc(all, func(msg *message.Message) bool { return msg.Metadata.Get(wayKey) != way })
+}
+
+// awaitOutputs waits until each of the first n entries has its outputs or is poisoned.
+func (f *fleet) awaitOutputs(n int) {
+	f.t.Helper()
+
+	for _, way := range ways {
+		missing := entriesWith(way, n)
+
+		require.EventuallyWithin(f.t, patience, "each entry has the output that it has "+way, func() bool {
+			done := byEvent(append(f.outputs(way), f.poisoned()...))
+			missing = slices.DeleteFunc(missing, func(id string) bool { return done[id] != nil })
+
+			return len(missing) == 0
+		})
+	}
+}
+
+// flushOutputs waits for all that the stopped fleet has published for n entries, by sending a last message to each account.
+func (f *fleet) flushOutputs(n int) {
+	f.t.Helper()
+
+	for i := range accounts {
+		last := entryID(n + i)
+		require.OK(f.t, f.publish("booked", last))
+		require.OK(f.t, f.publish("balances", last))
+		require.EventuallyWithin(f.t, patience, "an account's last messages arrive", func() bool {
+			return byEvent(f.booked())[last] != nil && byEvent(f.balances())[last] != nil
+		})
+	}
+}
+
+// judgeOutputs checks the outcomes of n entries and the order of their outputs. The fleet must have stopped.
+func (f *fleet) judgeOutputs(n int) {
+	f.t.Helper()
+	f.flushOutputs(n)
+
+	effects, poisoned := f.db.Effects(f.t), byEvent(f.poisoned())
+
+	for _, way := range ways {
+		outputs := f.outputs(way)
+		arrived := byEvent(outputs)
+
+		for _, id := range entriesWith(way, n) {
+			got := outcome{effects: effects[id], receipts: len(arrived[id]), isPoisoned: poisoned[id] != nil}
+			if want := (outcome{effects: 1, receipts: 1}); got != want {
+				f.t.Fatalf("%s: %s has %+v, want %+v; %s", way, id, got, want, reasonOf(poisoned[id][id]))
+			}
+		}
+
+		// Only the presets promise to deliver a key's entries in order across instances.
+		if late := overtaken(outputs, n); f.spec.Client.IsPreset && len(late) > 0 {
+			f.t.Errorf("%s: the outputs of %v are behind a newer output of their account", way, late)
+		}
+	}
+
+	f.t.Logf("%d entries", n)
+}
+
+// overtaken returns those of n entries whose output has arrived after that of their account's next entry. It ignores
+// copies, as a receiver's inbox does.
+func overtaken(outputs []*message.Message, n int) (ids []string) {
+	first := make(map[string]int)
+	for position, msg := range slices.Backward(outputs) {
+		first[string(msg.Payload)] = position
+	}
+
+	for i := range n - accounts {
+		if first[entryID(i)] > first[entryID(i+accounts)] {
+			ids = append(ids, entryID(i))
+		}
+	}
+
+	return ids
+}
