@@ -57,7 +57,9 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 			r.update(p, func() { p.noteResult(result) })
 		}
 
-		if errors.Is(result.Err, publish.ErrWithheld) { // the process may exit before the next save
+		// Another process may get the event at once, and this process may exit before the next save.
+		isPartial := result.Err != nil && len(d.Outputs.Kept) > 0 && !d.hasInboxSubscriber()
+		if isPartial || errors.Is(result.Err, publish.ErrWithheld) {
 			r.Save()
 		}
 	})
