@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // fault ends with as many instances as it begins with. last lets the fault go on for a random time.
@@ -79,23 +80,22 @@ func TestChaos(t *testing.T) {
 		return
 	}
 
-	for _, broker := range brokers {
+	for i, broker := range brokers {
+		engine := []testdb.Engine{testdb.PGX, testdb.Pipelined, testdb.PQ}[i]
+
+		t.Run(broker+"/a silent failover on "+engine.Name, func(t *testing.T) {
+			t.Parallel()
+
+			f := newFleet(t, broker, i > 0)
+			f.spec.Driver, f.spec.Timeout = engine.Driver, 8*time.Second
+			runChaos(f, failOverSilently)
+		})
+
 		for name, isPreset := range map[string]bool{"preset": true, "watermill": false} {
 			t.Run(broker+"/"+name, func(t *testing.T) {
 				t.Parallel()
 
-				f := newFleet(t, broker, isPreset)
-				f.spec.Call = 20 * time.Millisecond
-				f.start()
-				f.start()
-
-				p := startProducer(f)
-				injectFaults(f, p)
-
-				ids := p.finish()
-				f.awaitOutputs(p.entries)
-				f.account(ids)
-				f.judgeOutputs(p.entries)
+				runChaos(newFleet(t, broker, isPreset), injectFaults)
 			})
 
 			t.Run(broker+"/"+name+" in a clean deployment", func(t *testing.T) {
@@ -104,6 +104,35 @@ func TestChaos(t *testing.T) {
 			})
 		}
 	}
+}
+
+func runChaos(f *fleet, inject func(*fleet, *producer)) {
+	f.spec.Call = 20 * time.Millisecond
+	f.start()
+	f.start()
+
+	p := startProducer(f)
+	inject(f, p)
+
+	ids := p.finish()
+	f.awaitOutputs(p.entries)
+	f.account(ids)
+	f.judgeOutputs(p.entries)
+}
+
+// failOverSilently has a fleet of its own, because it needs a short timeout, and no deployment may rescue the instances.
+func failOverSilently(f *fleet, _ *producer) {
+	awaitWork(f)
+
+	for began, again := time.Now(), true; again; again = time.Since(began) < *duration {
+		f.toDatabase.Vanish()
+		awaitWork(f)
+	}
+}
+
+func awaitWork(f *fleet) {
+	receipts := len(f.receipts())
+	require.EventuallyWithin(f.t, patience, "the service works", func() bool { return len(f.receipts()) > receipts+10 })
 }
 
 // deployCleanly replaces an instance whose handlers are running, and allows no copy of an output. A cancellation during a
@@ -173,9 +202,7 @@ func injectFaults(f *fleet, p *producer) {
 			random.Shuffle(len(round), func(i, j int) { round[i], round[j] = round[j], round[i] })
 		}
 
-		// Each fault meets a service that is working.
-		receipts := len(f.receipts())
-		require.EventuallyWithin(f.t, patience, "the service works", func() bool { return len(f.receipts()) > receipts+10 })
+		awaitWork(f) // each fault meets a service that is working
 
 		next := round[n%len(round)]
 		f.t.Logf("%s %s, after %d events", time.Now().Format(time.TimeOnly), next.name, len(p.published()))

@@ -1,6 +1,7 @@
 package readme
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -53,6 +54,7 @@ func alwaysFails(id string) bool {
 type instanceSpec struct {
 	Client       client
 	DSN, Table   string
+	Driver       string // lib/pq by default
 	Prefix       string // of the topics
 	InsertEffect string
 	Refusal      string // while this file exists, the topics "reported" and "booked" refuse messages
@@ -60,6 +62,7 @@ type instanceSpec struct {
 	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
+	Timeout      time.Duration // of a handler; by default, long enough for handlers that hang on purpose
 	PrintsCalls  bool
 	HoldsEntries bool // the ledger prints a line for each entry, and finishes it only in the shutdown
 	ClosesRouter bool // otherwise a shutdown cancels the context of Run
@@ -83,14 +86,16 @@ func serve(spec instanceSpec) error {
 		poisonQueue = inbox.FailuresOnly(poisonQueue)
 	}
 
-	db := must(sql.Open(testdb.Postgres[0].Driver, spec.DSN))
+	db := must(sql.Open(cmp.Or(spec.Driver, testdb.Postgres[0].Driver), spec.DSN))
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib := must(inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour)))
+	timeout := cmp.Or(spec.Timeout, patience)
+	ib := must(inbox.New(db, inbox.Postgres,
+		inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(timeout+time.Second)))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
-	router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(patience))
+	router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(timeout))
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
 	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
