@@ -174,10 +174,10 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 		kind = spaceProbe
 	}
 
-	_, waitsForPool := o.db.poolInUse()
+	hasConnection := o.db.Pool.Stats().Idle > 0 // waiting for the pool, or connecting, can be slow on a healthy server
 
 	err := o.probe(ctx, kind)
-	if err == nil && !waitsForPool && time.Since(start) > o.silence() {
+	if err == nil && hasConnection && time.Since(start) > o.silence() {
 		o.stalledMilli.Store(time.Now().UnixMilli())
 	}
 

@@ -130,7 +130,7 @@ func TestAnotherProcessCallsTheHandlerOfARepublishedCopy(t *testing.T) {
 
 			republished := message.NewMessage("1", nil)
 			if keepsMetadata {
-				republished.Metadata.Set(routed.PoisonReasonKey, overrunError().Error())
+				republished.Metadata.Set(routed.PoisonReasonKey, errOverrun.Error())
 			} else {
 				<-time.After(oldOverrun + time.Second)
 			}

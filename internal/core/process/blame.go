@@ -12,7 +12,7 @@ import (
 // failure returns err as a [store.Failure], which says whether the handler or the database may have caused it.
 func (t *Transaction) failure(ctx context.Context, err error) error {
 	c := t.first.Call
-	f := &store.Failure{Err: err, Broken: t.lost, NoDeadLetters: !c.IsDispatched(), Waits: c.waitsAfterTimeout()}
+	f := &store.Failure{Err: err, Broken: t.lost, NoDeadLetters: !c.IsDispatched(), Waits: c.waitsAfterTimeout(err)}
 
 	userCodeHasRun := t.running.Load() != nil
 	isOutOfTime := ctx.Err() != nil || errors.Is(err, store.ErrStalled)
@@ -30,7 +30,13 @@ func (t *Transaction) failure(ctx context.Context, err error) error {
 
 // waitsAfterTimeout reports whether a call finds out why its time is up, instead of failing at once. That matters if a
 // poison queue would take the error. SQLite has no server that could go silent.
-func (c *Call) waitsAfterTimeout() bool {
+func (c *Call) waitsAfterTimeout(err error) bool {
+	// Without a broker in between, the message's publisher may hold a connection while it waits for the answer.
+	waitedForPool := errors.Is(err, store.ErrPoolInUse) || errors.Is(err, store.ErrStalled)
+	if waitedForPool && !poison.CanNack(c.Context, c.Message) {
+		return false
+	}
+
 	hasOtherLimit := c.IsDispatched() || c.Watchdog != nil || c.Nested
 
 	return !hasOtherLimit && poison.IsRedelivered(c.Context) && !c.DB.Engine.OneWriter()

@@ -201,3 +201,26 @@ func TestAHealthyDatabaseExcusesNothing(t *testing.T) {
 		require.Equal(t, "calls", s.calls.Load(), 3)
 	})
 }
+
+func TestTheTimeoutFreesAPublisherThatHoldsThePool(t *testing.T) {
+	t.Parallel()
+
+	db, pubsub := testdb.Open(t, testdb.PGX), running.NewPubSub(t)
+	db.SetMaxOpenConns(1)
+
+	s := &fixture.Shop{Service: fixture.New(t, db, inbox.WithTxTimeout(time.Second)), Router: running.NewRouter(t)}
+	poisoned := running.Collect(t, pubsub, "poison")
+
+	poisonQueue, err := middleware.PoisonQueue(pubsub, "poison")
+	require.OK(t, err)
+	s.Router.AddMiddleware(inbox.FailuresOnly(poisonQueue), s.Inbox.Middleware)
+	s.Start(t, pubsub, "orders", func(*message.Message) error { return nil })
+
+	conn, err := db.Conn(t.Context())
+	require.OK(t, err)
+
+	defer conn.Close()
+
+	running.Publish(t, pubsub, "orders", message.NewMessage("1", nil))
+	require.Equal(t, "poisoned", running.UUIDs(poisoned()), []string{"1"})
+}
