@@ -174,7 +174,8 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 		kind = spaceProbe
 	}
 
-	hasConnection := o.db.Pool.Stats().Idle > 0 // waiting for the pool, or connecting, can be slow on a healthy server
+	// Getting a connection can be slow on a healthy server. A timeout may have closed one of the idle connections.
+	hasConnection := o.db.Pool.Stats().Idle > 1
 
 	err := o.probe(ctx, kind)
 	if err == nil && hasConnection && time.Since(start) > o.silence() {
