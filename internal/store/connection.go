@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -110,38 +111,36 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 		return func() {}
 	}
 
-	var interrupter io.Closer
+	interrupter := db.interrupterOf(conn)
+	if interrupter == nil {
+		return func() {}
+	}
 
+	var closing sync.Once
+
+	forget := context.AfterFunc(ctx, func() {
+		time.AfterFunc(lateness, func() {
+			closing.Do(func() { _ = interrupter.Close() })
+		})
+	})
+
+	return func() {
+		forget()
+
+		// Prevent the closing or wait for it, so that the interrupter cannot close the connection under its next user.
+		closing.Do(func() {})
+	}
+}
+
+// interrupterOf returns nil if the driver has no way to end a running statement.
+func (db *DB) interrupterOf(conn *sqlx.Conn) (interrupter io.Closer) {
 	_ = db.onDriverConn(conn, func(driverConn any) error {
 		interrupter = db.Engine.Interrupter(driverConn)
 
 		return nil
 	})
 
-	if interrupter == nil {
-		return func() {}
-	}
-
-	interrupted := make(chan struct{})
-	returned := make(chan struct{})
-	forget := context.AfterFunc(ctx, func() {
-		defer close(interrupted)
-
-		select {
-		case <-time.After(lateness):
-			_ = interrupter.Close()
-		case <-returned:
-		}
-	})
-
-	return func() {
-		close(returned)
-
-		prevented := forget()
-		if !prevented { // wait, so that the interrupter cannot close the connection under its next user
-			<-interrupted
-		}
-	}
+	return interrupter
 }
 
 // isBroken asks the driver whether it has given up a connection. The transaction's error does not tell: errors differ

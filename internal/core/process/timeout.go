@@ -37,10 +37,18 @@ func (p *Processor) withTimeout(ctx context.Context) (context.Context, context.C
 		return ctx, func() {}
 	}
 
-	cause := fmt.Errorf("WithTxTimeout(%s) ended the transaction: %w", p.Timeout, context.DeadlineExceeded)
-
-	return context.WithTimeoutCause(ctx, p.Timeout, cause)
+	return context.WithTimeoutCause(ctx, p.Timeout, txTimeoutError(p.Timeout))
 }
+
+// txTimeoutError says that a transaction has reached this limit. Every transaction needs the error in advance, so its
+// text is only formatted on demand.
+type txTimeoutError time.Duration
+
+func (e txTimeoutError) Error() string {
+	return fmt.Sprintf("WithTxTimeout(%s) ended the transaction: %v", time.Duration(e), e.Unwrap())
+}
+
+func (txTimeoutError) Unwrap() error { return context.DeadlineExceeded }
 
 // explainTimeout adds the transaction's timeout to a handler's error, which may only say that the connection is closed.
 func (c *Call) explainTimeout(ctx context.Context, err error) error {
