@@ -4,19 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"gorm.io/gorm"
+
+	"github.com/watermill-inbox/inbox"
 )
 
 // costGoal is the highest acceptable ratio of the inbox's processor time to that of the hand-written inbox.
 const costGoal = 1.15
 
 // cost compares the processor time and the allocations of this process per event, for one INSERT: through Inbox.DB
-// under Inbox.Middleware, and in the shortest hand-written inbox. One event is in flight.
+// under Inbox.Middleware with and without WithTxTimeout, and in the shortest hand-written inbox. One event is in flight.
 func cost(ctx context.Context, b bench) error {
 	return b.onCostTables(ctx, func(c costTables) error {
 		ib, err := c.newInbox(ctx)
@@ -24,6 +27,12 @@ func cost(ctx context.Context, b bench) error {
 			return err
 		}
 		defer ib.DB().Close()
+
+		limited, err := c.newInbox(ctx, inbox.WithTxTimeout(readmeTxTimeout))
+		if err != nil {
+			return err
+		}
+		defer limited.DB().Close()
 
 		orm, err := openGORM(c.db, c.db)
 		if err != nil {
@@ -47,7 +56,9 @@ func cost(ctx context.Context, b bench) error {
 			{"one GORM Create, behind a router", throughRouter, create},
 		} {
 			title := c.driver + ", " + way.title
-			if err := b.compareCost(ctx, title, way.connect, c.byHand(way.write), byInbox(ib, way.write)); err != nil {
+			handlers := []message.HandlerFunc{c.byHand(way.write), byInbox(ib, way.write), byInbox(limited, way.write)}
+
+			if err := b.compareCost(ctx, title, way.connect, handlers); err != nil {
 				return fmt.Errorf("%s: %w", title, err)
 			}
 		}
@@ -62,14 +73,14 @@ type chargeRow struct {
 }
 
 // costNames are the names of the compared handlers.
-var costNames = [2]string{"hand-written", "ib.DB()"}
+var costNames = []string{"hand-written", "ib.DB()", "WithTxTimeout"}
 
-func (b bench) compareCost(ctx context.Context, title string, connect connect, byHand, byInbox message.HandlerFunc) (err error) {
-	var delivers [2]func(id string) error
+func (b bench) compareCost(ctx context.Context, title string, connect connect, handlers []message.HandlerFunc) (err error) {
+	delivers := make([]func(id string) error, len(handlers))
 
 	profiled := comparison{title: title, reset: func(context.Context) error { return nil }}
 
-	for v, handler := range []message.HandlerFunc{byHand, byInbox} {
+	for v, handler := range handlers {
 		var disconnect func() error
 		if delivers[v], disconnect, err = connect(ctx, handler); err != nil {
 			return err
@@ -105,21 +116,29 @@ func (b bench) compareCost(ctx context.Context, title string, connect connect, b
 	}
 
 	fmt.Printf("  the goal is %.2f or less\n", costGoal)
+	fmt.Printf("  WithTxTimeout takes %s of the processor time of ib.DB()\n", ratio(samples, 2, 1, micros))
 
 	return b.profileAll(ctx, profiled)
 }
 
-// eventsPerTurn keeps the turns to a few milliseconds. The speed of a shared machine changes within a second, and both handlers
+// eventsPerTurn keeps the turns to a few milliseconds. The speed of a shared machine changes within a second, and all handlers
 // must meet the same changes.
 const eventsPerTurn = 25
 
-// takeTurns delivers events to both handlers in turn, until the first handler has had the given time.
-func takeTurns(ctx context.Context, delivers [2]func(id string) error, duration time.Duration) (totals [2]costs, err error) {
-	for err == nil && totals[0].elapsed < duration {
-		err = firstOf(totals[0].addTurn(ctx, delivers[0]), totals[1].addTurn(ctx, delivers[1]))
+// takeTurns delivers events to all handlers in turn, until the first handler has had the given time.
+// The order is random, because a handler may be faster after another handler has run the same code.
+func takeTurns(ctx context.Context, delivers []func(id string) error, duration time.Duration) ([]costs, error) {
+	totals := make([]costs, len(delivers))
+
+	for totals[0].elapsed < duration {
+		for _, v := range rand.Perm(len(delivers)) {
+			if err := totals[v].addTurn(ctx, delivers[v]); err != nil {
+				return nil, err
+			}
+		}
 	}
 
-	return totals, err
+	return totals, nil
 }
 
 // costs is the sum of a handler's turns.

@@ -66,10 +66,10 @@ func (b bench) onCostTables(ctx context.Context, run func(costTables) error) err
 	return nil
 }
 
-func (c costTables) newInbox(ctx context.Context) (*inbox.Inbox, error) {
-	ib, err := inbox.New(c.inboxDB, dialectOf(c.db), inbox.WithTable(c.schema+".inbox"),
+func (c costTables) newInbox(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+	ib, err := inbox.New(c.inboxDB, dialectOf(c.db), append(opts, inbox.WithTable(c.schema+".inbox"),
 		inbox.WithConsumer(func(*message.Message) string { return consumer }),
-		inbox.WithSource(func(*message.Message) string { return topic }))
+		inbox.WithSource(func(*message.Message) string { return topic }))...)
 	if err != nil {
 		return nil, err
 	}

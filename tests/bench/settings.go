@@ -89,7 +89,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"adoption", "ordering", "transactions", "batching", "joining", "rereading", "contention", "webquery", "publishing", "cost", "coldstart"}
+		known = words{"adoption", "connector", "ordering", "transactions", "batching", "joining", "rereading", "contention", "webquery", "publishing", "cost", "coldstart"}
 	}
 
 	return set, errors.Join(

@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md from results.json and contention.json in tests/bench.
+// Report makes the tables and charts of docs/performance.md from the JSON files in tests/bench.
 //
 //	go run ./bench/report
 package main
@@ -79,7 +79,7 @@ func publish(root string) (map[string][]byte, error) {
 func readGroups(root string) (map[string]group, error) {
 	groups := make(map[string]group)
 
-	for _, name := range []string{"results.json", "contention.json"} {
+	for _, name := range []string{"results.json", "adoption.json", "contention.json"} {
 		f, err := results.Read(filepath.Join(root, "tests", "bench", name))
 		if err != nil {
 			return nil, err
