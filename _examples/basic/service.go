@@ -23,8 +23,8 @@ type service struct {
 // newService wires the shop. Close the database and the publisher after the router's Run has returned.
 func newService(ctx context.Context, env environment, publisher message.Publisher) service {
 	poisonQueue := must(middleware.PoisonQueue(publisher, topic("poison"))) // keeps the unwrapped publisher
+	timeout := middleware.Timeout(30 * time.Second)
 	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
-	timeout := middleware.Timeout(time.Minute)
 	router := message.NewDefaultRouter(nil)
 
 	db := must(sql.Open(env.driver, env.dsn))
@@ -33,7 +33,7 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
 	db.SetMaxOpenConns(50)
 	db.SetMaxIdleConns(50)
-	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(30*24*time.Hour)))
+	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second)))
 	check(ib.Migrate(ctx))
 	db = ib.DB() // after the pool's settings, and before any repository
 	repo := NewRepository(db)

@@ -15,7 +15,7 @@ import (
 // withService starts the service, calls fn, and stops the service.
 func withService(ctx context.Context, cfg config, db *sql.DB, b *broker, logger watermill.LoggerAdapter, fn func() error) error {
 	ib, err := inbox.New(db, inbox.Postgres,
-		inbox.WithRetention(30*24*time.Hour), inbox.WithTable(inboxTable), inbox.WithLogger(logger))
+		inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second), inbox.WithTable(inboxTable), inbox.WithLogger(logger))
 	if err != nil {
 		return err
 	}

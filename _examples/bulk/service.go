@@ -28,6 +28,7 @@ func newInbox(ctx context.Context, db *sql.DB, opts ...inbox.Option) (*inbox.Inb
 		inbox.WithTable("bulk_example.inbox"),
 		inbox.WithBatching(batch),
 		inbox.WithRetention(30*24*time.Hour),
+		inbox.WithTxTimeout(40*time.Second),
 	)
 
 	ib, err := inbox.New(db, inbox.Postgres, opts...)

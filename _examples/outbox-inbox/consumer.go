@@ -17,6 +17,7 @@ func consume(ctx context.Context, s *setting) (err error) {
 	ib, err := inbox.New(s.db, inbox.Postgres,
 		inbox.WithTable(s.schema()+".inbox"),
 		inbox.WithRetention(30*24*time.Hour),
+		inbox.WithTxTimeout(40*time.Second),
 		inbox.WithLogger(s.logger),
 		// The handler returns invoices. They are written to this service's own outbox, in the handler's transaction.
 		inbox.WithOutbox(s.publisherIn),

@@ -89,7 +89,7 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 	}
 
 	ib, err := inbox.New(db, inbox.Postgres,
-		inbox.WithTxTimeout(30*time.Second),
+		inbox.WithTxTimeout(40*time.Second),
 		inbox.WithRetention(30*24*time.Hour),
 		inbox.WithRefuseOlderThan(13*24*time.Hour),
 		inbox.WithDeadLetterRetention(90*24*time.Hour), // they contain customer data; an expired order is never charged

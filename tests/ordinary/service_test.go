@@ -56,7 +56,12 @@ func compare(t *testing.T, c comparison) {
 
 	for _, m := range []mode{plain, adopted, batching} {
 		testdb.ForEach(t, c.engines, c.name+" "+string(m), func(t *testing.T, db *testdb.DB) {
-			s := newService(t, db, m, c.options...)
+			options := c.options
+			if m == adopted && db.Engine != testdb.SQLite { // the batches keep the deadlock watch, so both forms run
+				options = append([]inbox.Option{inbox.WithTxTimeout(require.Patience + 10*time.Second)}, options...)
+			}
+
+			s := newService(t, db, m, options...)
 			c.run(t, s)
 
 			got := s.outcome(t, c.rows)

@@ -114,6 +114,13 @@ func TestDataLayers(t *testing.T) {
 		run:     layersSlowHandler,
 		problem: "interrupted: true",
 		want:    "interrupted: false",
+	}, {
+		name:    "a time limit for a deadlock with a mutex",
+		page:    "docs/data-layers.md",
+		quotes:  []string{"`WithTxTimeout` ends it with a rollback, which fails the attempt."},
+		engines: testdb.Servers,
+		run:     layersMutexDeadlock,
+		want:    "balances [10 10], 1 poisoned",
 	}})
 }
 
@@ -387,6 +394,44 @@ func layersIsolation(_ *testing.T, s *shop) string {
 	})
 }
 
+// layersMutexDeadlock has no Retry, so that the failed attempt shows as a poisoned message.
+func layersMutexDeadlock(t *testing.T, s *shop) string {
+	t.Helper()
+
+	accounts := s.createLayersAccounts()
+	s.pool.SetDuration(t, "ProbeTimeout", require.Patience) // a busy machine is no silent server
+	s.open(inbox.WithTxTimeout(2 * time.Second))
+	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.ib.Middleware}
+
+	var (
+		mu         sync.Mutex
+		requestErr error
+	)
+
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if _, err := s.repo.ExecContext(msg.Context(), "UPDATE "+accounts+" SET balance = balance + 1"); err != nil {
+			return err
+		}
+
+		mu.Lock() // for the web request
+
+		go func() {
+			defer mu.Unlock()
+
+			_, requestErr = s.db.ExecContext(t.Context(), "UPDATE "+accounts+" SET balance = balance + 10")
+		}()
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		return requestErr
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return fmt.Sprintf("balances %v, %d poisoned", s.db.Lines(t, "SELECT balance FROM "+accounts), s.broker.distinct("poison"))
+}
+
 func layersSlowHandler(t *testing.T, s *shop) string {
 	t.Helper()
 
@@ -398,7 +443,7 @@ func layersSlowHandler(t *testing.T, s *shop) string {
 	if s.follows {
 		s.open(inbox.WithTxTimeout(require.Patience))
 	} else {
-		s.open()
+		s.openWithoutTxTimeout()
 	}
 
 	var (

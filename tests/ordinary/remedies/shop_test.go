@@ -70,8 +70,19 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 	}
 }
 
-// open applies the README's diff.
+// open applies the README's diff. Both timeouts are longer than the README's, for busy machines.
 func (s *shop) open(opts ...inbox.Option) {
+	s.t.Helper()
+
+	if s.db.Engine != testdb.SQLite {
+		opts = append([]inbox.Option{inbox.WithTxTimeout(require.Patience + 10*time.Second)}, opts...)
+	}
+
+	s.openWithoutTxTimeout(opts...)
+}
+
+// openWithoutTxTimeout is open for a service that keeps the deadlock watch.
+func (s *shop) openWithoutTxTimeout(opts ...inbox.Option) {
 	s.t.Helper()
 
 	defaults := []inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(30 * 24 * time.Hour)}
