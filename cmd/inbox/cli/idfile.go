@@ -65,8 +65,8 @@ func (r *idReader) read(file io.Reader) error {
 	}
 
 	lines := strings.Split(string(head), "\n")
-	if strings.ContainsAny(strings.TrimSpace(lines[0]), "\r\x00") {
-		return errors.New("line 1: unknown encoding or line ends: save the file as CSV in UTF-8")
+	if strings.Contains(lines[0], "\x00") {
+		return errors.New("line 1: unknown encoding: save the file as CSV in UTF-8")
 	}
 
 	headerLine, delimiter, err := r.findHeader(lines[:min(len(lines), headLines)])
@@ -83,9 +83,10 @@ func (r *idReader) read(file io.Reader) error {
 	return r.readRows(newCSVReader(text, delimiter), headerLine)
 }
 
-// peekText decodes a file according to its byte order mark, and returns its beginning without consuming it.
+// peekText decodes a file according to its byte order mark and its line ends, and returns its beginning without consuming it.
 func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
-	text = bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
+	decoder := transform.Chain(textunicode.BOMOverride(transform.Nop), new(lineEnds))
+	text = bufio.NewReaderSize(transform.NewReader(file, decoder), headBytes)
 	head, err = text.Peek(headBytes)
 	if err == io.EOF {
 		err = nil

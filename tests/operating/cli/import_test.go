@@ -86,6 +86,8 @@ func TestImport(t *testing.T) {
 			"\ufeffExport of \"May\";\r\n\r\nAmount;Event ID\r\n1,5;\"a\"\r\n;\r\n2;007\r\n",
 			"\xff\xfea\x00\n\x000\x000\x007\x00", // UTF-16
 			"event_id\na\nevent_id\n007\n",
+			"a\r007",
+			"Note,Event ID\r\"two\nlines\",a\r,007\r",
 			"[{\"event_id\":\"a\"},\n{\"event_id\":\"007\"}]\n", // sqlite3 -json
 			`{"id":"a"} {"id":"007"}`,
 		} {
