@@ -91,7 +91,6 @@ func TestRecipes(t *testing.T) {
 		quotes: []string{"also run `ib.Run`, which resends messages"},
 		run: func(t *testing.T, s *shop) string {
 			repair := s.failOutputs("no connection")
-			s.pool.SetDuration(t, "Resend", 300*time.Millisecond)
 			s.open(fixture.Consumer("billing"), fixture.Source("orders"))
 			fixture.StartUpkeep(t, s.ib)
 
