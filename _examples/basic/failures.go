@@ -10,7 +10,8 @@ import (
 )
 
 // newFailureRouter records the payments in the poison topic. It has no inbox, which would skip a second handler's copy
-// of an event, and no poison queue, which would feed its own topic.
+// of an event, and no poison queue, which would feed its own topic. Its subscriber needs its own queue: on a queue
+// that it shares with the shop, it would also take healthy orders.
 func newFailureRouter(db *sql.DB, env environment) *message.Router {
 	retry := middleware.Retry{MaxRetries: 10, InitialInterval: time.Second, MaxInterval: time.Second, Multiplier: 1}
 
