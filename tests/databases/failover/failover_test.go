@@ -32,7 +32,7 @@ const (
 	txTimeout      = 3 * time.Second
 	probeTimeout   = 5 * time.Second
 
-	smallPool = 6
+	smallPool = 12 // the background work also takes connections, and the probe needs an idle one to notice a silence
 	largePool = 30 // a probe for each connection would exceed require.Patience
 )
 
@@ -59,6 +59,7 @@ func wired(t *testing.T, db *testdb.DB) *shop {
 	}
 
 	through, line := db.ThroughWire(t)
+	through.SetMaxIdleConns(largePool)
 
 	return &shop{Service: &fixture.Service{DB: through}, t: t, direct: db, line: line, orders: running.NewBroker(), probeTimeout: probeTimeout}
 }
@@ -67,6 +68,7 @@ func wired(t *testing.T, db *testdb.DB) *shop {
 func (s *shop) start(size int, before, after func(context.Context), opts ...inbox.Option) {
 	t := s.t
 	s.SetMaxOpenConns(size)
+
 	s.SetDuration(t, "ProbeTimeout", s.probeTimeout)
 	s.Service = fixture.New(t, s.DB, append(opts, inbox.WithTxTimeout(txTimeout))...)
 
@@ -123,7 +125,6 @@ func TestASilentFailoverPoisonsNothing(t *testing.T) {
 
 	testdb.ForEach(t, engines, "with many idle connections", func(t *testing.T, db *testdb.DB) {
 		s := wired(t, db)
-		s.SetMaxIdleConns(largePool)
 		s.start(largePool, nothing, nothing)
 		s.line.Vanish()
 		s.requireHandled()
