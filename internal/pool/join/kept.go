@@ -157,7 +157,7 @@ func (k *keeper) keep(ctx context.Context, t *text, preparedAt time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
 
-	prepared, err := k.pool.PrepareContext(ctx, t.query) //nolint:sqlclosecheck // keptStmt.close closes it
+	prepared, err := k.pool.PrepareContext(ctx, t.query)
 	if err != nil {
 		return // an execution reports the error of its own statement
 	}

@@ -94,7 +94,7 @@ var races = map[string]func(ctx context.Context, r *race) error{
 		}
 
 		return r.transact(ctx, func(s session) error {
-			_, err := s.tx.StmtContext(ctx, r.kept).ExecContext(ctx, 1) //nolint:sqlclosecheck // the commit closes it
+			_, err := s.tx.StmtContext(ctx, r.kept).ExecContext(ctx, 1)
 			err = errors.Join(err, r.kept.Close(), other.Close())
 			r.block()
 

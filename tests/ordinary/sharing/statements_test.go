@@ -61,7 +61,7 @@ func TestAKeptStatementStaysPreparedUntilItIsClosed(t *testing.T) {
 				)
 
 				require.OK(t, prepareIn(s, func(ctx context.Context) (err error) {
-					stmt, err = s.Inbox.DB().PrepareContext(ctx, s.InsertEffect())
+					stmt, err = s.Inbox.DB().PrepareContext(ctx, s.InsertEffect()) //nolint:sqlclosecheck // closed below
 
 					return err
 				}))
@@ -89,7 +89,7 @@ func TestAKeptStatementStaysPreparedUntilItIsClosed(t *testing.T) {
 					require.Equal(t, "the time of its preparation", preparedAt(), first)
 				}
 
-				require.OK(t, stmt.Close()) //nolint:sqlclosecheck // the test continues
+				require.OK(t, stmt.Close())
 				require.Eventually(t, "the statement is closed", func() bool { return len(preparedAt()) == 0 })
 			})
 		}
