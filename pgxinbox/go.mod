@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/watermill-inbox/inbox v0.0.0-20261231151921-ca6f3bd90ed6
+	github.com/watermill-inbox/inbox v0.0.0-20261231222555-3bd943360d4e
 )
 
 require (

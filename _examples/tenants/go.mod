@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261231151921-ca6f3bd90ed6
+	github.com/watermill-inbox/inbox v0.0.0-20261231222555-3bd943360d4e
 	modernc.org/sqlite v1.62.0
 )
 

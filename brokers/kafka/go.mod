@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.62.0
 	github.com/ThreeDotsLabs/watermill v1.5.2
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20261231151921-ca6f3bd90ed6
+	github.com/watermill-inbox/inbox v0.0.0-20261231222555-3bd943360d4e
 )
 
 require (
