@@ -87,8 +87,8 @@ func TestImport(t *testing.T) {
 			"\xff\xfea\x00\n\x000\x000\x007\x00", // UTF-16
 			"event_id\na\nevent_id\n007\n",
 			"a\r007",
-			"event_id\tnote\na\tone\rline\n007\t\n",
-			"Note,Event ID\r\"two\nlines\",a\r,007\r",
+			"event_id\tamount\na\tone\rline\n007\t\n",
+			"Amount,Event ID\r\"two\nlines\",a\r,007\r",
 			"[{\"event_id\":\"a\"},\n{\"event_id\":\"007\"}]\n", // sqlite3 -json
 			`{"id":"a"} {"id":"007"}`,
 		} {
