@@ -216,9 +216,9 @@ func deliverOnce(ctx context.Context, broker running.Broker, e event) error {
 type busyLoad struct{ workload }
 
 func newBusyLoad() (load busyLoad) {
-	perOperation := 2 * (inFlight + webClients)
+	perOperation := inFlight + webClients
 	if *duration > 0 {
-		perOperation *= 10
+		perOperation *= 20
 	}
 
 	for _, op := range busyOperations {
