@@ -26,7 +26,8 @@ type Router struct {
 	driver *join.Driver
 	outer  *join.Route // the route that began the caller's own transaction, or nil
 
-	findSetUp func(ctx context.Context) (SetUp, error) // see WithSetUp; may be nil
+	// See WithSetUp; may be nil. It is a pointer, because pgxinbox.Pool contains a Router and must stay comparable.
+	findSetUp *func(ctx context.Context) (SetUp, error)
 }
 
 // NewRouter returns the router of db, which must be the result of Inbox.DB.

@@ -25,7 +25,7 @@ var ErrRefusedConn = session.ErrRefusedConn
 
 // WithSetUp returns a router that asks find for a [SetUp] before a statement or a transaction joins a handler.
 func (r Router) WithSetUp(find func(ctx context.Context) (SetUp, error)) Router {
-	r.findSetUp = find
+	r.findSetUp = &find
 
 	return r
 }
@@ -37,7 +37,7 @@ func (r Router) setUp(ctx context.Context, scope *session.Scope) (*session.Scope
 		return scope, nil
 	}
 
-	setUp, err := r.findSetUp(ctx)
+	setUp, err := (*r.findSetUp)(ctx)
 	if err != nil {
 		return nil, err
 	}
