@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20261231222555-3bd943360d4e
-	github.com/watermill-inbox/inbox/archive v0.0.0-20261231222555-3bd943360d4e
+	github.com/watermill-inbox/inbox v0.0.0-20261231232225-c6f715b454ef
+	github.com/watermill-inbox/inbox/archive v0.0.0-20261231232225-c6f715b454ef
 	gocloud.dev v0.49.0
 )
 

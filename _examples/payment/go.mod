@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261231222555-3bd943360d4e
+	github.com/watermill-inbox/inbox v0.0.0-20261231232225-c6f715b454ef
 	modernc.org/sqlite v1.62.0
 )
 
