@@ -45,7 +45,7 @@ func sets(setting, fallback string) prepareHook {
 	return func(ctx context.Context, conn *pgx.Conn) (bool, error) {
 		_, err := conn.Exec(ctx, "SELECT set_config($1, $2, false)", setting, cmp.Or(tenantOf(ctx), fallback))
 
-		return true, err
+		return err == nil, err
 	}
 }
 

@@ -26,7 +26,11 @@ func setTenant(ctx context.Context, conn *pgx.Conn) error {
 func noHook(*pgxpool.Config) {}
 
 func prepareConn(config *pgxpool.Config) {
-	config.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) { return true, setTenant(ctx, conn) }
+	config.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		err := setTenant(ctx, conn)
+
+		return err == nil, err
+	}
 }
 
 func afterConnect(config *pgxpool.Config) { config.AfterConnect = setTenant }

@@ -66,6 +66,30 @@ func TestAWaiterMissesThePoolsHook(t *testing.T) {
 	}
 }
 
+// pgx closes a connection whose statement is cancelled, as a worker's poll is when the router stops.
+func TestAFailedHookLeavesNoClosedConnectionInThePool(t *testing.T) {
+	t.Parallel()
+
+	s := newShop(t, testdb.PGX)
+	s.sharePool(t, prepareConn)
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+
+	slowTenant := s.admin.Schema + "'; SELECT pg_sleep(60), '"
+	done := make(chan error, 1)
+
+	go func() { done <- s.db.PingContext(as(ctx, slowTenant)) }()
+
+	require.Eventually(t, "the hook's statement", func() bool {
+		return s.admin.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '"+s.admin.Schema+"'") > 0
+	})
+	stop()
+	require.ErrorIs(t, require.Await(t, "the cancelled call", done), context.Canceled)
+
+	require.OK(t, byPgx(s, nil)(as(t.Context(), tenants[0])))
+}
+
 func TestTheRecipesTenantLastsUntilTheEventCommits(t *testing.T) {
 	t.Parallel()
 
