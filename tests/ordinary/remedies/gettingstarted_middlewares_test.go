@@ -27,6 +27,7 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		quotes: []string{
 			"`PoisonQueue`, `Retry`, `IgnoreErrors` | before",
 			"`Recoverer`, `Throttle`, `DelayOnError` | before",
+			"Keep `Recoverer` after `PoisonQueue` and `Retry`",
 			"`CorrelationID` | after",
 		},
 		run:  guideAllMiddlewares,
