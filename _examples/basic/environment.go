@@ -28,7 +28,7 @@ type environment struct {
 
 func readEnvironment(folder string) environment {
 	env := environment{driver: "postgres", dsn: os.Getenv("DATABASE_URL"), dialect: inbox.Postgres}
-	if env.dsn == "" {
+	if env.dsn == "" { // for the demonstration; a busy service on SQLite would leave out WithTxTimeout
 		env.driver = "sqlite"
 		env.dsn = filepath.Join(folder, "shop.db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(5000)"
 		env.dialect = inbox.SQLite
