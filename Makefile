@@ -12,7 +12,7 @@ REPORT  = bin/report
 # The modules of the repository, by folder. tests/stacks has outdated drivers on purpose, and `.ci/run drivers` tests and lints it.
 MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*' ':!tests/stacks')))
 # Those whose tests need nothing installed, and those whose tests need the servers.
-SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
+SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats cmd/inbox \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox \
 	_examples/monitoring _examples/service
