@@ -63,6 +63,35 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 	}
 }
 
+// The database lags behind this process, so a duplicate can bring returned messages that have been published.
+func TestOnlyUnpublishedReturnedMessagesNeedAnotherDelivery(t *testing.T) {
+	t.Parallel()
+
+	for _, arePublished := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour}}, Publishers: publish.New(publish.Host{})}
+			r.HasPlugin = func() bool { return true }
+			r.HasStopped = func() bool { return false }
+
+			outputs := wire.Outputs{Kept: []wire.Publication{callOf("k")}, Returned: callOf("r").Messages}
+			Stamp(&outputs)
+
+			d := Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil), ReturnTo: Router}
+
+			if arePublished {
+				p, _, _ := r.takeTurn(t.Context(), d)
+				r.withLock(p.dropReturned)
+				r.endTurn(p)
+			}
+
+			_, err := r.Publish(t.Context(), d) // fails, because the kept message has no publisher
+			if got := r.WillResend(d, err); err == nil || got != arePublished {
+				t.Errorf("WillResend is %t after the error %v, want %t", got, err, arePublished)
+			}
+		})
+	}
+}
+
 // callOf returns a publication that has one message for each letter of uuids.
 func callOf(uuids string) wire.Publication {
 	p := wire.Publication{Publisher: "events", Topic: uuids}
