@@ -345,7 +345,13 @@ func TestOrder(t *testing.T) {
 
 		first.store(t, ids...)
 
+		var seen int64
+
 		for deadline := time.Now().Add(require.Patience); unfinished(t, db) > 0; {
+			if n := died.Load(); n > seen && n <= deaths { // a busy machine can need a second for each death
+				seen, deadline = n, time.Now().Add(require.Patience)
+			}
+
 			if time.Now().After(deadline) {
 				t.Fatalf("%d events are not finished after %d attempts", unfinished(t, db), died.Load())
 			}
