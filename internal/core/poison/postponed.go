@@ -22,6 +22,17 @@ func CanNack(ctx context.Context, msg *message.Message) bool {
 	return d != nil && d.msg == msg && hasBroker && !routed.IsAcked(msg)
 }
 
+// ReturnsInOrder reports whether a cancelled message is known to keep its place before later messages. Other subscribers,
+// such as watermill-nats, get it again only after an ack deadline. It requires [CanNack].
+func ReturnsInOrder(ctx context.Context) bool {
+	switch message.SubscriberNameFromCtx(ctx) {
+	case "amqp.Subscriber", "kafka.Subscriber", "sql.Subscriber":
+		return true
+	default:
+		return deliveryOf(ctx).isTakenBack() // by a preset
+	}
+}
+
 // Postpone nacks a committed event, whose redelivery is to publish its messages. It requires [CanNack].
 func Postpone(ctx context.Context) {
 	d := deliveryOf(ctx)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -74,6 +75,21 @@ func (ps *Publishers) Names() (names []string) {
 	slices.Sort(names)
 
 	return names
+}
+
+// MayUseGoChannel reports whether a GoChannel may get any of the outputs. Returned messages may go to any publisher.
+func (ps *Publishers) MayUseGoChannel(o wire.Outputs) bool {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+
+	for name, p := range ps.byName {
+		isUsed := len(o.Returned) > 0 || slices.ContainsFunc(o.Kept, func(kept wire.Publication) bool { return kept.Publisher == name })
+		if isUsed && NameOf(p.broker) == "gochannel.GoChannel" {
+			return true
+		}
+	}
+
+	return false
 }
 
 // Observer sees each message before it goes to a broker's publisher. kept is false if it is published at once.

@@ -91,6 +91,11 @@ func TestChaos(t *testing.T) {
 			runChaos(f, failOverSilently)
 		})
 
+		t.Run(broker+"/watermill in a restart", func(t *testing.T) {
+			t.Parallel()
+			restart(newFleet(t, broker, false))
+		})
+
 		for name, isPreset := range map[string]bool{"preset": true, "watermill": false} {
 			t.Run(broker+"/"+name, func(t *testing.T) {
 				t.Parallel()

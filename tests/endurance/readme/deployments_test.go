@@ -31,7 +31,8 @@ func deployCleanly(f *fleet) {
 	f.spec.Call = 0
 	f.spec.HoldsEntries = false
 
-	if f.spec.Client.Broker == "kafka" { // a rebalance could cancel the new instance's deliveries at any moment
+	// While both instances run, a rebalance or an ack deadline could cancel a delivery at any moment.
+	if c := f.spec.Client; c.Broker == "kafka" || c.Broker == "nats" && !c.IsPreset {
 		f.stop()
 		f.start()
 	} else {
@@ -48,4 +49,28 @@ func deployCleanly(f *fleet) {
 			f.t.Errorf("%s: %d entries have %d outputs, want no copies", way, want, got)
 		}
 	}
+}
+
+// restart stops the only instance during an entry, which still commits. Its output must precede those of later entries,
+// even if the broker redelivers the entry after them. The other ways to publish are closed in a shutdown.
+func restart(f *fleet) {
+	const entries = accounts + 1
+
+	f.spec.Call = 0
+	f.spec.HoldsEntries = true
+	f.start()
+	require.OK(f.t, f.publish("entries", entryID(0)))
+	require.AwaitWithin(f.t, patience, "a call of the ledger", f.live[0].Lines)
+	f.stop()
+	require.Equal(f.t, "effects of the interrupted entry", f.db.Effects(f.t)[entryID(0)], 1)
+
+	for n := 1; n < entries; n++ {
+		require.OK(f.t, f.publish("entries", entryID(n)))
+	}
+
+	f.spec.HoldsEntries = false
+	f.start()
+	f.awaitOutputs(entries)
+	f.stop()
+	require.Equal(f.t, "late outputs", overtaken(f.outputs(viaOpen), entries), nil)
 }
