@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261231232225-c6f715b454ef
+	github.com/watermill-inbox/inbox v0.0.0-20270101015445-baeda4eeb15c
 	modernc.org/sqlite v1.62.0
 )
 
