@@ -43,6 +43,8 @@ func (s channelSubscriber) Subscribe(context.Context, string) (<-chan *message.M
 
 func (channelSubscriber) Close() error { return nil }
 
+var errNacked = errors.New("the message was nacked")
+
 // deliver sends a message with this UUID, and waits for the answer.
 func (s channelSubscriber) deliver(ctx context.Context, id string) error {
 	return s.deliverPayload(ctx, id, nil)
@@ -59,6 +61,6 @@ func (s channelSubscriber) deliverPayload(ctx context.Context, id string, payloa
 	case <-msg.Acked():
 		return nil
 	case <-msg.Nacked():
-		return errors.New("the message was nacked")
+		return errNacked
 	}
 }
