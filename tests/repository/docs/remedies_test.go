@@ -28,6 +28,7 @@ var referenceTables = []string{
 	"| Page | Topic |",
 	"| The handler's message | Its context is cancelled |",
 	"| The publisher's failure | The event is |",
+	"| The subscriber is | The messages go out from | Reason |", // tests/ordinary/poisonqueue runs its rows
 	// _examples/datalayers, tests/stacks and tests/once/joining run these libraries.
 	"| Library | The pool for `inbox.New` | Set-up |",
 	"| On `ib.DB()` | Way round |",
