@@ -132,12 +132,15 @@ func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 		ticket := w.call.Ticket
 		w.alone = w.alone || w.call.IsThrottled()
 
+		// Read this first. In the other order, a predecessor that fails between the two reads would seem to have succeeded.
+		mustWait := ticket.MustWait()
+
 		switch {
 		case ticket.PredecessorFailed():
 			w.turn <- refusal
 		case b.running[w.call.Event.Key] != nil: // another delivery of the event is running
 			skipped = append(skipped, w)
-		case ticket.MustWait() && !joinable[ticket.Predecessor()]:
+		case mustWait && !joinable[ticket.Predecessor()]:
 			skipped = append(skipped, w)
 		case len(waiters) > 0 && !b.mayShareTransaction(w, waiters[0]):
 			skipped = append(skipped, w)
