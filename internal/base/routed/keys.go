@@ -24,6 +24,9 @@ func (p *keyProbe) Value(key any) any {
 	return nil
 }
 
+// GoChannelName is the name that a router gives to Watermill's GoChannel, as a publisher and as a subscriber.
+const GoChannelName = "gochannel.GoChannel"
+
 // The metadata keys of Watermill's PoisonQueue, whose package the core does not depend on.
 const (
 	PoisonReasonKey     = "reason_poisoned"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -77,20 +78,23 @@ func (ps *Publishers) Names() (names []string) {
 	return names
 }
 
-// MayUseGoChannel reports whether a GoChannel may get any of the outputs. Returned messages may go to any publisher.
-func (ps *Publishers) MayUseGoChannel(o wire.Outputs) bool {
+// GoChannelsOf returns the destinations of kept messages that are GoChannels, for [Publishers.PublishKept] to skip.
+func (ps *Publishers) GoChannelsOf(kept []wire.Publication) Failures {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()
 
-	for name, p := range ps.byName {
-		isUsed := len(o.Returned) > 0 || slices.ContainsFunc(o.Kept, func(kept wire.Publication) bool { return kept.Publisher == name })
-		if isUsed && NameOf(p.broker) == "gochannel.GoChannel" {
-			return true
+	skipped := make(Failures)
+
+	for _, publication := range kept {
+		if p := ps.byName[publication.Publisher]; p != nil && isGoChannel(p.broker) {
+			skipped[Destination{publication.Publisher, publication.Topic}] = ErrWithheld
 		}
 	}
 
-	return false
+	return skipped
 }
+
+func isGoChannel(broker message.Publisher) bool { return NameOf(broker) == routed.GoChannelName }
 
 // Observer sees each message before it goes to a broker's publisher. kept is false if it is published at once.
 type Observer func(msg *message.Message, kept bool)

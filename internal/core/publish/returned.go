@@ -55,10 +55,15 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 	result := Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
 
 	if w := takeWithheld(topic, messages); w != nil {
-		result.Err = cmp.Or(w.answer, ErrWithheld)
-		report(result)
+		isWithheld := !w.onlyFromGoChannel || isGoChannel(broker)
+		defer w.done(isWithheld)
 
-		return w.answer
+		if isWithheld {
+			result.Err = cmp.Or(w.answer, ErrWithheld)
+			report(result)
+
+			return w.answer
+		}
 	}
 
 	err := broker.Publish(topic, messages...)

@@ -24,7 +24,18 @@ func CanWithhold(delivered *message.Message) bool {
 // Withhold keeps the router's call with these returned messages from the broker. The router gets answer instead, which
 // may be nil. The messages must come from [OnResult].
 func Withhold(delivered *message.Message, returned []*message.Message, answer error) {
-	w := &withheld{topic: message.PublishTopicFromCtx(delivered.Context()), uuids: message.Messages(returned).IDs(), answer: answer}
+	announce(delivered, returned, &withheld{answer: answer, done: func(bool) {}})
+}
+
+// WithholdFromGoChannel is like [Withhold] with a nil answer, but lets the call pass unless the broker is a GoChannel.
+// done is called at the end of the router's call.
+func WithholdFromGoChannel(delivered *message.Message, returned []*message.Message, done func(isWithheld bool)) {
+	announce(delivered, returned, &withheld{onlyFromGoChannel: true, done: done})
+}
+
+func announce(delivered *message.Message, returned []*message.Message, w *withheld) {
+	w.topic = message.PublishTopicFromCtx(delivered.Context())
+	w.uuids = message.Messages(returned).IDs()
 
 	for _, msg := range returned {
 		msg.SetContext(context.WithValue(msg.Context(), withheldKey{}, w))
@@ -36,8 +47,11 @@ type withheldKey struct{}
 type withheld struct {
 	topic  string
 	uuids  []string
-	answer error
 	isUsed atomic.Bool
+
+	onlyFromGoChannel bool
+	answer            error
+	done              func(isWithheld bool)
 }
 
 // takeWithheld returns nil unless a call is the call that Withhold has announced. Other messages may have inherited the

@@ -37,3 +37,30 @@ func (r *Relay) Postpone(ctx context.Context, d Delivery) (returned []*message.M
 
 	return returned
 }
+
+// PublishExceptToGoChannels is like [Relay.Publish], but postpones the messages for GoChannels. If it does so and returns
+// no error, it calls nack once the other messages are published, so that the redelivery does not repeat them.
+func (r *Relay) PublishExceptToGoChannels(
+	ctx context.Context, d Delivery, nack func(),
+) (returned []*message.Message, err error) {
+	skipped := r.Publishers.GoChannelsOf(d.Outputs.Kept)
+	hasSkipped := len(skipped) > 0
+
+	finish := func(hasWithheld bool) {
+		if hasSkipped || hasWithheld {
+			r.Save()
+			nack()
+		}
+	}
+
+	returned, err = r.publishExcept(ctx, d, skipped)
+
+	switch {
+	case len(returned) > 0: // only the router knows their publisher
+		publish.WithholdFromGoChannel(d.Message, returned, finish)
+	case err == nil:
+		finish(false)
+	}
+
+	return returned, err
+}

@@ -246,42 +246,6 @@ func TestACancelledDeliveryThatCommits(t *testing.T) {
 	})
 }
 
-func TestWhenACancelledDeliveryPublishesByItself(t *testing.T) {
-	t.Parallel()
-
-	for name, c := range map[string]struct {
-		subscriber             string
-		toGoChannel, publishes bool
-	}{
-		"from RabbitMQ":            {subscriber: "amqp.Subscriber"},
-		"from Kafka":               {subscriber: "kafka.Subscriber"},
-		"from watermill-sql":       {subscriber: "sql.Subscriber"},
-		"from NATS":                {subscriber: "nats.Subscriber", publishes: true},
-		"from an unknown source":   {subscriber: "main.wrapper", publishes: true},
-		"from NATS to a GoChannel": {subscriber: "nats.Subscriber", toGoChannel: true},
-	} {
-		forEachWay(t, everyWay, name, func(t *testing.T, db *testdb.DB, topics []string) {
-			p, source := startProducer(t, db, time.Hour, topics), running.NewBroker()
-
-			if c.toGoChannel {
-				var err error
-
-				p.events, err = p.Inbox.Publisher("local", running.NewPubSub(t))
-				require.OK(t, err)
-			}
-
-			p.Router.AddHandler("shipping", "orders", named{source, c.subscriber}, "returned", p.events, p.handle)
-			require.OK(t, p.Router.RunHandlers(t.Context()))
-
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-
-			require.Equal(t, "acked", isAcked(context.WithValue(ctx, cancelKey{}, cancel), t, source, "1"), c.publishes)
-			require.Equal(t, "published", slices.Equal(p.outlet.arrived(), p.outputsOf("1")), c.publishes)
-		})
-	}
-}
-
 // named has the name that a router gives to another subscriber.
 type named struct {
 	running.Broker

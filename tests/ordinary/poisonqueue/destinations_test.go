@@ -1,0 +1,119 @@
+package poisonqueue_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// localOutlet has the name of a GoChannel.
+type localOutlet struct{ *outlet }
+
+func (localOutlet) String() string { return publish.NameOf(new(gochannel.GoChannel)) }
+
+// route is a handler's subscriber, and the topics that the handler sends to a GoChannel instead of a broker.
+type route struct {
+	subscriber string
+	local      []string
+}
+
+// start returns a producer whose orders reach such a handler. Its inbox has a GoChannel even if no topic uses it.
+func (r route) start(t *testing.T, db *testdb.DB, resend time.Duration, topics []string) *producer {
+	t.Helper()
+
+	p := startProducer(t, db, resend, topics)
+
+	local, err := p.Inbox.Publisher("local", localOutlet{p.outlet})
+	require.OK(t, err)
+
+	publishers := map[string]message.Publisher{"published": p.events, "returned": p.events}
+	for _, topic := range r.local {
+		publishers[topic] = local
+	}
+
+	p.events = publishers["published"]
+	p.orders = running.NewBroker()
+	p.Router.AddHandler("shipping", "orders", named{p.orders, r.subscriber}, "returned", publishers["returned"], p.handle)
+	require.OK(t, p.Router.RunHandlers(t.Context()))
+
+	return p
+}
+
+func TestWhenACancelledDeliveryPublishesByItself(t *testing.T) {
+	t.Parallel()
+
+	published, returned, both := everyWay["published"], everyWay["returned"], everyWay["both"]
+
+	for name, c := range map[string]struct {
+		route  route
+		cause  error
+		atOnce []string
+	}{
+		"from RabbitMQ":                        {route: route{subscriber: "amqp.Subscriber"}},
+		"from Kafka":                           {route: route{subscriber: "kafka.Subscriber"}},
+		"from watermill-sql":                   {route: route{subscriber: "sql.Subscriber"}},
+		"from a preset":                        {route: route{subscriber: "main.wrapper"}, cause: ordering.ErrTakenBack},
+		"from an unknown source":               {route: route{subscriber: "main.wrapper"}, atOnce: both},
+		"from NATS":                            {route: route{subscriber: "nats.Subscriber"}, atOnce: both},
+		"from NATS to a GoChannel":             {route: route{"nats.Subscriber", both}},
+		"from NATS, publishing to a GoChannel": {route: route{"nats.Subscriber", published}, atOnce: returned},
+		"from NATS, returning to a GoChannel":  {route: route{"nats.Subscriber", returned}, atOnce: published},
+	} {
+		forEachWay(t, everyWay, name, func(t *testing.T, db *testdb.DB, topics []string) {
+			var atOnce, postponed []string
+
+			for _, topic := range topics {
+				if slices.Contains(c.atOnce, topic) {
+					atOnce = append(atOnce, topic+" 1")
+				} else {
+					postponed = append(postponed, topic+" 1")
+				}
+			}
+
+			old, next := c.route.start(t, db, time.Hour, topics), c.route.start(t, db, time.Hour, topics)
+
+			ctx, cancel := context.WithCancelCause(t.Context())
+			defer cancel(nil)
+
+			ctx = context.WithValue(ctx, cancelKey{}, context.CancelFunc(func() { cancel(c.cause) }))
+			acked := isAcked(ctx, t, old.orders, "1")
+			require.Equal(t, "outputs of the cancelled delivery", old.outlet.arrived(), atOnce)
+			require.Equal(t, "acked", acked, len(postponed) == 0)
+
+			if !acked {
+				require.Equal(t, "the redelivery is acked", next.isAcked("1"), true)
+				require.Equal(t, "outputs of the redelivery", next.outlet.arrived(), postponed)
+			}
+		})
+	}
+}
+
+func TestAPostponedMessageForAGoChannel(t *testing.T) {
+	t.Parallel()
+
+	both := everyWay["both"]
+
+	forEachWay(t, everyWay, "needs no redelivery", func(t *testing.T, db *testdb.DB, local []string) {
+		p := route{"nats.Subscriber", local}.start(t, db, 300*time.Millisecond, both)
+		p.commitCancelled("1")
+		p.awaitOutputs("1")
+	})
+
+	forEachWay(t, everyWay, "goes out if its event keeps returning with its context", func(t *testing.T, db *testdb.DB, local []string) {
+		p := route{"nats.Subscriber", local}.start(t, db, time.Hour, both)
+		cancelled := p.commitCancelled("1")
+
+		require.Eventually(t, "it is acked", func() bool { return isAcked(cancelled, t, p.orders, "1") })
+		p.awaitOutputs("1")
+	})
+}
