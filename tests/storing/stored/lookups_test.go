@@ -1,7 +1,6 @@
 package stored_test
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -21,65 +20,89 @@ func TestLookups(t *testing.T) {
 		return
 	}
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "only read what they look for, even if PostgreSQL believes that the tables are empty", func(
-		t *testing.T, db *testdb.DB,
-	) {
-		const (
-			messages = 60
-			bloat    = 20_000
-			mostRead = 200 * messages // rows and index entries; reading a whole index once would be more
-		)
+	engines := []testdb.Engine{testdb.PQ, testdb.PGX}
 
-		db.New(t)
+	testdb.ForEach(t, engines, "only read what they look for, even if PostgreSQL believes that the tables are empty", func(t *testing.T, db *testdb.DB) {
+		const messages = 60
 
-		openSnapshot(t, db)
+		// Each renewal would leave a row version that all later statements read, so a slow machine would read more.
+		requireFewReads(t, db, messages, time.Hour, func(p *process, pool *testdb.DB) {
+			for n := range messages {
+				msg := p.next(t)
+				if n%5 == 0 {
+					msg.Nack() // it is tried again
 
-		// PostgreSQL publishes what a connection has read when the connection ends, or earlier.
-		past := another(t, db)
-		past.Exec(t, "INSERT INTO "+db.Inbox()+` (key, consumer, source, event_id, event_type)
-			SELECT md5(i::text)::uuid, 'other', '', i, '' FROM generate_series(1, $1::int) AS i`, bloat)
-		past.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+` (key, queue, ordering_key, attempts, message)
-			SELECT md5(i::text)::uuid, md5('')::uuid, i, 0, '' FROM generate_series(1, $1::int) AS i`, bloat)
+					continue
+				}
 
-		for _, table := range []string{"inbox", "inbox_payloads"} {
-			past.Exec(t, "DELETE FROM "+db.Table(table))
-			past.Exec(t, "ANALYZE "+db.Table(table))
-		}
-
-		require.OK(t, past.Close())
-		awaitCount(t, db, "n_tup_del", bloat)
-
-		before := readFrom(t, db)
-		pool := another(t, db)
-
-		p := start(t, pool.New(t), byLetters, retryAtOnce, inbox.WithLease(500*time.Millisecond), inbox.WithIngest(messages))
-		sent := deliveries(append(numbered("e", messages/2), numbered("", messages/2)...)...)
-		p.broker.send(t, orders, sent...)
-		requireAcked(t, sent...)
-
-		for n := range messages {
-			msg := p.next(t)
-			if n%5 == 0 {
-				msg.Nack() // it is tried again
-
-				continue
+				require.OK(t, write(pool, msg, nil))
+				msg.Ack()
 			}
-
-			if err := write(pool, msg, nil); !errors.Is(err, inbox.ErrLeaseLost) { // on a busy machine
-				require.OK(t, err)
-			}
-
-			msg.Ack()
-		}
-
-		p.close(t)
-		require.OK(t, pool.Close())
-		awaitCount(t, db, "n_tup_ins", bloat+messages)
-
-		if read := readFrom(t, db) - before; read > mostRead {
-			t.Errorf("%d rows and index entries were read for %d messages, more than %d", read, messages, mostRead)
-		}
+		})
 	})
+
+	testdb.ForEach(t, engines, "of a renewal only read the leased messages", func(t *testing.T, db *testdb.DB) {
+		requireFewReads(t, db, 2, 5*time.Second, func(p *process, _ *testdb.DB) {
+			first, second := p.next(t), p.next(t)
+
+			leaseEnd := func() int {
+				return db.Int(t, "SELECT (extract(epoch FROM max(due_at)) * 1000)::bigint FROM "+db.Table("inbox_payloads"))
+			}
+
+			granted := leaseEnd()
+			require.Eventually(t, "a lease is renewed", func() bool { return leaseEnd() > granted })
+
+			first.Nack()
+			second.Nack()
+		})
+	})
+}
+
+// requireFewReads stores messages, half of them with an ordering key, among deleted rows that a snapshot keeps alive.
+func requireFewReads(t *testing.T, db *testdb.DB, messages int, lease time.Duration, handle func(p *process, pool *testdb.DB)) {
+	t.Helper()
+
+	const (
+		bloat    = 20_000
+		mostRead = 12_000 // rows and index entries; reading a whole index once would be more
+	)
+
+	db.New(t)
+
+	openSnapshot(t, db)
+
+	// PostgreSQL publishes what a connection has read when the connection ends, or earlier.
+	past := another(t, db)
+	past.Exec(t, "INSERT INTO "+db.Inbox()+` (key, consumer, source, event_id, event_type)
+		SELECT md5(i::text)::uuid, 'other', '', i, '' FROM generate_series(1, $1::int) AS i`, bloat)
+	past.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+` (key, queue, ordering_key, attempts, message)
+		SELECT md5(i::text)::uuid, md5('')::uuid, i, 0, '' FROM generate_series(1, $1::int) AS i`, bloat)
+
+	for _, table := range []string{"inbox", "inbox_payloads"} {
+		past.Exec(t, "DELETE FROM "+db.Table(table))
+		past.Exec(t, "ANALYZE "+db.Table(table))
+	}
+
+	require.OK(t, past.Close())
+	awaitCount(t, db, "n_tup_del", bloat)
+
+	before := readFrom(t, db)
+	pool := another(t, db)
+
+	p := start(t, pool.New(t), byLetters, retryAtOnce, inbox.WithLease(lease), inbox.WithIngest(messages))
+	sent := deliveries(append(numbered("e", messages/2), numbered("", messages/2)...)...)
+	p.broker.send(t, orders, sent...)
+	requireAcked(t, sent...)
+
+	handle(p, pool)
+
+	p.close(t)
+	require.OK(t, pool.Close())
+	awaitCount(t, db, "n_tup_ins", bloat+messages)
+
+	if read := readFrom(t, db) - before; read > mostRead {
+		t.Errorf("%d rows and index entries were read for %d messages, more than %d", read, messages, mostRead)
+	}
 }
 
 func awaitCount(t testing.TB, db *testdb.DB, count string, atLeast int) {
