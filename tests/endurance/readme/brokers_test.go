@@ -13,6 +13,7 @@ import (
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
@@ -27,6 +28,7 @@ var brokers = []string{"rabbitmq", "kafka", "nats"}
 type client struct {
 	Broker, URL string
 	IsPreset    bool // otherwise it is Watermill's own client
+	IsQuorum    bool // Watermill's RabbitMQ client declares the quorum queues that docs/upgrading.md asks for
 
 	isKeyed bool
 }
@@ -129,6 +131,11 @@ func (c client) provision(t *testing.T, topic string) {
 func (c client) rabbitMQConfig() wmamqp.Config {
 	config := wmamqp.NewDurablePubSubConfig(c.URL, wmamqp.GenerateQueueNameTopicName)
 	config.Publish.ConfirmDelivery = true
+
+	if c.IsQuorum {
+		config.Marshaler = amqp.Marshaler{}
+		config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 2147483647}
+	}
 
 	return config
 }

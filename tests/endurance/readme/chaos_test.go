@@ -80,6 +80,14 @@ func TestChaos(t *testing.T) {
 		return
 	}
 
+	t.Run("rabbitmq/watermill in a restart with a quorum queue", func(t *testing.T) {
+		t.Parallel()
+
+		f := newFleet(t, "rabbitmq", false)
+		f.spec.Client.IsQuorum = true
+		restart(f)
+	})
+
 	for i, broker := range brokers {
 		engine := []testdb.Engine{testdb.PGX, testdb.Pipelined, testdb.PQ}[i]
 

@@ -1,6 +1,7 @@
 package readme
 
 import (
+	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -61,12 +62,20 @@ func restart(f *fleet) {
 	f.start()
 	require.OK(f.t, f.publish("entries", entryID(0)))
 	require.AwaitWithin(f.t, patience, "a call of the ledger", f.live[0].Lines)
+
+	publishBacklog := sync.OnceFunc(func() {
+		for n := 1; n < entries; n++ {
+			require.OK(f.t, f.publish("entries", entryID(n)))
+		}
+	})
+
+	if f.spec.Client.Broker == "rabbitmq" { // the entry returns to its queue during the shutdown
+		publishBacklog()
+	}
+
 	f.stop()
 	require.Equal(f.t, "effects of the interrupted entry", f.db.Effects(f.t)[entryID(0)], 1)
-
-	for n := 1; n < entries; n++ {
-		require.OK(f.t, f.publish("entries", entryID(n)))
-	}
+	publishBacklog()
 
 	f.spec.HoldsEntries = false
 	f.start()
