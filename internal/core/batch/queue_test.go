@@ -7,6 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // A message records its outcome without the queue's lock. Many waiters and rounds let that happen at each step of the search.
@@ -14,8 +15,7 @@ func TestAWaiterIsRefusedWheneverItsPredecessorFails(t *testing.T) {
 	t.Parallel()
 
 	for range 200 {
-		var b Batches
-
+		b := Batches{running: make(map[identity.Key]*waiter)}
 		predecessor := ordering.Start("account").Next()
 		call := &process.Call{Attempt: new(attempt.Attempt), Ticket: predecessor.Next()}
 
