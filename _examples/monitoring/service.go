@@ -79,9 +79,13 @@ func newService(ctx context.Context, env *environment, p problem) (s *service, e
 
 // deploy starts the service. If the service does upkeep, deploy returns after the first pass.
 func (s *service) deploy(ctx context.Context) (err error) {
-	opts := []inbox.Option{inbox.WithTable(s.table), inbox.WithHooks(s.metrics.Hooks()), inbox.WithEventTime(eventTime)}
-	opts = append(opts, inbox.WithTxTimeout(40*time.Second))
-	opts = append(opts, inbox.WithLogger(watermill.NopLogger{})) // the staged failures would bury the alerts
+	opts := []inbox.Option{
+		inbox.WithTable(s.table),
+		inbox.WithHooks(s.metrics.Hooks()),
+		inbox.WithEventTime(eventTime),
+		inbox.WithTxTimeout(40 * time.Second),
+		inbox.WithLogger(watermill.NopLogger{}), // the staged failures would bury the alerts
+	}
 
 	if s.options != nil {
 		opts = append(opts, s.options(s)...)
