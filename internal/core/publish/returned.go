@@ -66,6 +66,14 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 		}
 	}
 
+	if others := withoutPostponed(messages); len(others) < len(messages) {
+		if len(others) == 0 {
+			return nil
+		}
+
+		return publishAndReport(name, broker, topic, others)
+	}
+
 	err := broker.Publish(topic, messages...)
 	if err != nil {
 		result.Messages = WithAddedMetadata(result.Messages, messages)

@@ -21,10 +21,16 @@ func CanWithhold(delivered *message.Message) bool {
 	return message.PublisherNameFromCtx(delivered.Context()) == NameOf((*Publisher)(nil))
 }
 
-// Withhold keeps the router's call with these returned messages from the broker. The router gets answer instead, which
-// may be nil. The messages must come from [OnResult].
+// Withhold keeps the router's call with these returned messages from the broker. The router gets answer instead.
+// The messages must come from [OnResult].
 func Withhold(delivered *message.Message, returned []*message.Message, answer error) {
 	announce(delivered, returned, &withheld{answer: answer, done: func(bool) {}})
+}
+
+// Postpone is like [Withhold] with a nil answer, for a delivery that is nacked in any case. So it also withholds the
+// messages if a decorator has changed the topic or split the call. Only the redelivery can repeat such calls.
+func Postpone(delivered *message.Message, returned []*message.Message) {
+	announce(delivered, returned, &withheld{inEveryCall: true, done: func(bool) {}})
 }
 
 // WithholdFromGoChannel is like [Withhold] with a nil answer, but lets the call pass unless the broker is a GoChannel.
@@ -34,6 +40,7 @@ func WithholdFromGoChannel(delivered *message.Message, returned []*message.Messa
 }
 
 func announce(delivered *message.Message, returned []*message.Message, w *withheld) {
+	w.handler = message.HandlerNameFromCtx(delivered.Context())
 	w.topic = message.PublishTopicFromCtx(delivered.Context())
 	w.uuids = message.Messages(returned).IDs()
 
@@ -45,14 +52,24 @@ func announce(delivered *message.Message, returned []*message.Message, w *withhe
 type withheldKey struct{}
 
 type withheld struct {
-	topic  string
-	uuids  []string
-	isUsed atomic.Bool
+	handler string
+	topic   string
+	uuids   []string
+	first   atomic.Int32 // the kind of the first call with the messages
 
+	inEveryCall       bool
 	onlyFromGoChannel bool
 	answer            error
 	done              func(isWithheld bool)
 }
+
+// Inbox.Run can repeat only the announced call, and then counts the messages as published. So if a decorator makes both
+// kinds of calls, the first call decides: either the changed calls pass, or all calls wait for the redelivery.
+const (
+	noCall = iota
+	announcedCall
+	changedCall
+)
 
 // takeWithheld returns nil unless a call is the call that Withhold has announced. Other messages may have inherited the
 // context, and a resend has it too.
@@ -60,9 +77,28 @@ func takeWithheld(topic string, messages []*message.Message) *withheld {
 	w, _ := messages[0].Context().Value(withheldKey{}).(*withheld)
 
 	isAnnounced := w != nil && w.topic == topic && slices.Equal(w.uuids, message.Messages(messages).IDs())
-	if !isAnnounced || w.isUsed.Swap(true) {
+	if !isAnnounced || !w.first.CompareAndSwap(noCall, announcedCall) {
 		return nil
 	}
 
 	return w
+}
+
+// withoutPostponed removes the messages of [Postpone] from a call that takeWithheld has not taken.
+func withoutPostponed(messages []*message.Message) []*message.Message {
+	return slices.DeleteFunc(slices.Clone(messages), func(msg *message.Message) bool {
+		w, _ := msg.Context().Value(withheldKey{}).(*withheld)
+		if w == nil || !w.inEveryCall {
+			return false
+		}
+
+		hasInherited := w.handler != message.HandlerNameFromCtx(msg.Context()) || !slices.Contains(w.uuids, msg.UUID)
+		if hasInherited {
+			return false
+		}
+
+		w.first.CompareAndSwap(noCall, changedCall)
+
+		return w.first.Load() == changedCall
+	})
 }

@@ -18,7 +18,7 @@ func (r *Relay) CanPostpone(d Delivery) bool {
 }
 
 // Postpone takes the place of [Relay.Publish], and publishes nothing. The caller nacks the message, and passes the result
-// to the router; see [publish.Withhold].
+// to the router; see [publish.Postpone].
 func (r *Relay) Postpone(ctx context.Context, d Delivery) (returned []*message.Message) {
 	// The redelivery may be publishing in this process. Its progress would be lost without waiting for its turn.
 	p, left, _ := r.takeTurn(context.WithoutCancel(ctx), d)
@@ -33,7 +33,7 @@ func (r *Relay) Postpone(ctx context.Context, d Delivery) (returned []*message.M
 	const withError = true // a redelivery need not wait for the router
 
 	r.handOver(p, d, returned, withError)
-	publish.Withhold(d.Message, returned, nil)
+	publish.Postpone(d.Message, returned)
 
 	return returned
 }
@@ -53,7 +53,8 @@ func (r *Relay) PublishExceptToGoChannels(
 		}
 	}
 
-	returned, err = r.publishExcept(ctx, d, skipped)
+	returned, err = r.publishExcept(context.WithoutCancel(ctx), d, skipped) // waits for its turn, as Postpone does
+	r.Save()
 
 	switch {
 	case len(returned) > 0: // only the router knows their publisher

@@ -2,6 +2,7 @@ package poisonqueue_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -42,11 +43,16 @@ func (r route) start(t *testing.T, db *testdb.DB, resend time.Duration, topics [
 	}
 
 	p.events = publishers["published"]
-	p.orders = running.NewBroker()
-	p.Router.AddHandler("shipping", "orders", named{p.orders, r.subscriber}, "returned", publishers["returned"], p.handle)
-	require.OK(t, p.Router.RunHandlers(t.Context()))
+	p.addShipping(r.subscriber, publishers["returned"])
 
 	return p
+}
+
+// addShipping sends the producer's orders to a further handler.
+func (p *producer) addShipping(subscriber string, publisher message.Publisher) {
+	p.orders = running.NewBroker()
+	p.Router.AddHandler("shipping", "orders", named{p.orders, subscriber}, "returned", publisher, p.handle)
+	require.OK(p.t, p.Router.RunHandlers(p.t.Context()))
 }
 
 func TestWhenACancelledDeliveryPublishesByItself(t *testing.T) {
@@ -115,5 +121,67 @@ func TestAPostponedMessageForAGoChannel(t *testing.T) {
 
 		require.Eventually(t, "it is acked", func() bool { return isAcked(cancelled, t, p.orders, "1") })
 		p.awaitOutputs("1")
+	})
+}
+
+// decorated is a router's publisher whose calls a decorator changes.
+type decorated struct {
+	message.Publisher
+
+	change func(next message.Publisher, topic string, messages []*message.Message) error
+}
+
+func (d decorated) Publish(topic string, messages ...*message.Message) error {
+	return d.change(d.Publisher, topic, messages)
+}
+
+func TestADecoratorDoesNotDoublePostponedMessages(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		change func(next message.Publisher, topic string, messages []*message.Message) error
+		added  []string
+	}{
+		"if it changes the topic": {change: func(next message.Publisher, topic string, messages []*message.Message) error {
+			return next.Publish("production."+topic, messages...)
+		}},
+		"if it splits the call": {change: func(next message.Publisher, topic string, messages []*message.Message) error {
+			return errors.Join(next.Publish(topic, messages[0]), next.Publish(topic, messages[1]))
+		}},
+		"if it adds a message": {added: []string{"other"}, change: func(next message.Publisher, topic string, messages []*message.Message) error {
+			return next.Publish(topic, append(messages, message.NewMessageWithContext(messages[0].Context(), "other", nil))...)
+		}},
+	} {
+		testdb.ForEach(t, []testdb.Engine{testdb.Default()}, name, func(t *testing.T, db *testdb.DB) {
+			p := startProducer(t, db, time.Hour, []string{"published", "returned", "returned"})
+			p.Router.AddPublisherDecorators(func(next message.Publisher) (message.Publisher, error) { return decorated{next, c.change}, nil })
+			p.addShipping("amqp.Subscriber", p.events)
+
+			p.commitCancelled("1")
+			require.Eventually(t, "only the decorator's messages have arrived", func() bool { return slices.Equal(p.outlet.arrived(), c.added) })
+			require.Equal(t, "the redelivery is acked", p.isAcked("1"), true)
+			require.Equal(t, "outputs", p.outlet.arrived(), slices.Concat(c.added, p.outputsOf("1"), c.added))
+		})
+	}
+}
+
+func TestAResendDoesNotLoseADecoratorsSecondTopic(t *testing.T) {
+	t.Parallel()
+
+	orders := map[string][]string{"the copy first": {"audit", "returned"}, "the copy last": {"returned", "audit"}}
+
+	forEachWay(t, orders, "before the redelivery", func(t *testing.T, db *testdb.DB, topics []string) {
+		toBoth := func(next message.Publisher, _ string, messages []*message.Message) error {
+			return errors.Join(next.Publish(topics[0], messages...), next.Publish(topics[1], messages...))
+		}
+
+		p := startProducer(t, db, 300*time.Millisecond, everyWay["both"])
+		p.Router.AddPublisherDecorators(func(next message.Publisher) (message.Publisher, error) { return decorated{next, toBoth}, nil })
+		p.addShipping("amqp.Subscriber", p.events)
+
+		p.commitCancelled("1")
+		require.Eventually(t, "the plugin has resent", func() bool { return slices.Contains(p.outlet.arrived(), "published 1") })
+		require.Equal(t, "the redelivery is acked", p.isAcked("1"), true)
+		require.Eventually(t, "both topics have the returned message", func() bool { return len(p.outlet.arrived()) >= 3 })
 	})
 }
