@@ -28,9 +28,16 @@ var brokers = []string{"rabbitmq", "kafka", "nats"}
 type client struct {
 	Broker, URL string
 	IsPreset    bool // otherwise it is Watermill's own client
-	IsQuorum    bool // Watermill's RabbitMQ client declares the quorum queues that docs/upgrading.md asks for
+	RabbitMQ    rabbitMQSettings
 
 	isKeyed bool
+}
+
+// rabbitMQSettings change Watermill's own client.
+type rabbitMQSettings struct {
+	IsQuorum, HasDeliveryLimit, IsWrapped bool
+
+	Prefetch int
 }
 
 // keyed returns a client whose preset subscribers keep each account's order.
@@ -78,6 +85,10 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithOrderingKey(accountOf))
 	case c.Broker == "rabbitmq" && c.IsPreset:
 		return amqp.NewDurableSubscriber(c.URL, topic)
+	case c.RabbitMQ.IsWrapped:
+		subscriber, err := wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
+
+		return struct{ message.Subscriber }{subscriber}, err
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
 	case c.Broker == "kafka" && c.IsPreset:
@@ -131,10 +142,15 @@ func (c client) provision(t *testing.T, topic string) {
 func (c client) rabbitMQConfig() wmamqp.Config {
 	config := wmamqp.NewDurablePubSubConfig(c.URL, wmamqp.GenerateQueueNameTopicName)
 	config.Publish.ConfirmDelivery = true
+	config.Consume.Qos.PrefetchCount = max(1, c.RabbitMQ.Prefetch)
 
-	if c.IsQuorum {
+	if c.RabbitMQ.IsQuorum {
 		config.Marshaler = amqp.Marshaler{}
-		config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 2147483647}
+		config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum"}
+	}
+
+	if c.RabbitMQ.HasDeliveryLimit {
+		config.Queue.Arguments["x-delivery-limit"] = 2147483647
 	}
 
 	return config

@@ -80,13 +80,18 @@ func TestChaos(t *testing.T) {
 		return
 	}
 
-	t.Run("rabbitmq/watermill in a restart with a quorum queue", func(t *testing.T) {
-		t.Parallel()
+	for remedy, settings := range map[string]rabbitMQSettings{ // see docs/upgrading.md
+		"a delivery limit": {IsQuorum: true, HasDeliveryLimit: true},
+		"a wrapper":        {IsQuorum: true, Prefetch: 5, IsWrapped: true},
+	} {
+		t.Run("rabbitmq/watermill in a restart with a quorum queue and "+remedy, func(t *testing.T) {
+			t.Parallel()
 
-		f := newFleet(t, "rabbitmq", false)
-		f.spec.Client.IsQuorum = true
-		restart(f)
-	})
+			f := newFleet(t, "rabbitmq", false)
+			f.spec.Client.RabbitMQ = settings
+			restart(f)
+		})
+	}
 
 	for i, broker := range brokers {
 		engine := []testdb.Engine{testdb.PGX, testdb.Pipelined, testdb.PQ}[i]
