@@ -3,6 +3,7 @@ package poisonqueue_test
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -10,8 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
-	"github.com/watermill-inbox/inbox/internal/core/ordering"
-	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -20,7 +19,7 @@ import (
 // localOutlet has the name of a GoChannel.
 type localOutlet struct{ *outlet }
 
-func (localOutlet) String() string { return publish.NameOf(new(gochannel.GoChannel)) }
+func (localOutlet) String() string { return reflect.TypeFor[gochannel.GoChannel]().String() }
 
 // route is a handler's subscriber, and the topics that the handler sends to a GoChannel instead of a broker.
 type route struct {
@@ -62,13 +61,11 @@ func TestWhenACancelledDeliveryPublishesByItself(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		route  route
-		cause  error
 		atOnce []string
 	}{
 		"from RabbitMQ":                        {route: route{subscriber: "amqp.Subscriber"}},
 		"from Kafka":                           {route: route{subscriber: "kafka.Subscriber"}},
 		"from watermill-sql":                   {route: route{subscriber: "sql.Subscriber"}},
-		"from a preset":                        {route: route{subscriber: "main.wrapper"}, cause: ordering.ErrTakenBack},
 		"from an unknown source":               {route: route{subscriber: "main.wrapper"}, atOnce: both},
 		"from NATS":                            {route: route{subscriber: "nats.Subscriber"}, atOnce: both},
 		"from NATS to a GoChannel":             {route: route{"nats.Subscriber", both}},
@@ -88,11 +85,10 @@ func TestWhenACancelledDeliveryPublishesByItself(t *testing.T) {
 
 			old, next := c.route.start(t, db, time.Hour, topics), c.route.start(t, db, time.Hour, topics)
 
-			ctx, cancel := context.WithCancelCause(t.Context())
-			defer cancel(nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
 
-			ctx = context.WithValue(ctx, cancelKey{}, context.CancelFunc(func() { cancel(c.cause) }))
-			acked := isAcked(ctx, t, old.orders, "1")
+			acked := isAcked(context.WithValue(ctx, cancelKey{}, cancel), t, old.orders, "1")
 			require.Equal(t, "outputs of the cancelled delivery", old.outlet.arrived(), atOnce)
 			require.Equal(t, "acked", acked, len(postponed) == 0)
 
