@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20270101035720-aed8b780d08d
+	github.com/watermill-inbox/inbox v0.0.0-20270101072122-dc12837828b7
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.46.1
 )
