@@ -48,6 +48,16 @@ func TestAHandlerWorksBesideHungHandlers(t *testing.T) {
 			db.SetDuration(t, "Reserve", time.Hour) // after which a busy handler competes with the web requests
 
 			s := c.start(t, db, time.Hour)
+
+			// The gate keeps one place for any handler that has none. A busy handler that came late would take it, and hang.
+			if len(s.slow) > 1 {
+				for _, source := range s.slow {
+					source <- message.NewMessage(watermill.NewUUID(), nil)
+				}
+
+				require.Eventually(t, "each busy handler has a place", func() bool { return s.begun.Load() == int64(len(s.slow)) })
+			}
+
 			s.startBacklog(t, 1)
 			require.Eventually(t, "the busy handlers have their places", func() bool { return s.begun.Load() >= int64(c.places) })
 
