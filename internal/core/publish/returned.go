@@ -55,7 +55,7 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 	result := Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
 
 	if w := takeWithheld(topic, messages); w != nil {
-		isWithheld := !w.onlyFromGoChannel || isGoChannel(broker)
+		isWithheld := w.appliesTo(broker)
 		defer w.done(isWithheld)
 
 		if isWithheld {
@@ -66,7 +66,7 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 		}
 	}
 
-	if others := withoutPostponed(messages); len(others) < len(messages) {
+	if others := withoutPostponed(broker, messages); len(others) < len(messages) {
 		if len(others) == 0 {
 			return nil
 		}

@@ -33,10 +33,10 @@ func Postpone(delivered *message.Message, returned []*message.Message) {
 	announce(delivered, returned, &withheld{inEveryCall: true, done: func(bool) {}})
 }
 
-// WithholdFromGoChannel is like [Withhold] with a nil answer, but lets the call pass unless the broker is a GoChannel.
-// done is called at the end of the router's call.
+// WithholdFromGoChannel is like [Postpone], but lets the messages pass unless the broker is a GoChannel. done is called
+// at the end of the router's unchanged call, or when a message of a changed call is withheld.
 func WithholdFromGoChannel(delivered *message.Message, returned []*message.Message, done func(isWithheld bool)) {
-	announce(delivered, returned, &withheld{onlyFromGoChannel: true, done: done})
+	announce(delivered, returned, &withheld{inEveryCall: true, onlyFromGoChannel: true, done: done})
 }
 
 func announce(delivered *message.Message, returned []*message.Message, w *withheld) {
@@ -63,6 +63,10 @@ type withheld struct {
 	done              func(isWithheld bool)
 }
 
+func (w *withheld) appliesTo(broker message.Publisher) bool {
+	return !w.onlyFromGoChannel || isGoChannel(broker)
+}
+
 // Inbox.Run can repeat only the announced call, and then counts the messages as published. So if a decorator makes both
 // kinds of calls, the first call decides: either the changed calls pass, or all calls wait for the redelivery.
 const (
@@ -84,11 +88,11 @@ func takeWithheld(topic string, messages []*message.Message) *withheld {
 	return w
 }
 
-// withoutPostponed removes the messages of [Postpone] from a call that takeWithheld has not taken.
-func withoutPostponed(messages []*message.Message) []*message.Message {
+// withoutPostponed removes the postponed messages from a call that takeWithheld has not taken.
+func withoutPostponed(broker message.Publisher, messages []*message.Message) []*message.Message {
 	return slices.DeleteFunc(slices.Clone(messages), func(msg *message.Message) bool {
 		w, _ := msg.Context().Value(withheldKey{}).(*withheld)
-		if w == nil || !w.inEveryCall {
+		if w == nil || !w.inEveryCall || !w.appliesTo(broker) {
 			return false
 		}
 
@@ -97,7 +101,9 @@ func withoutPostponed(messages []*message.Message) []*message.Message {
 			return false
 		}
 
-		w.first.CompareAndSwap(noCall, changedCall)
+		if w.first.CompareAndSwap(noCall, changedCall) {
+			w.done(true)
+		}
 
 		return w.first.Load() == changedCall
 	})

@@ -148,15 +148,30 @@ func TestADecoratorDoesNotDoublePostponedMessages(t *testing.T) {
 			return next.Publish(topic, append(messages, message.NewMessageWithContext(messages[0].Context(), "other", nil))...)
 		}},
 	} {
-		testdb.ForEach(t, []testdb.Engine{testdb.Default()}, name, func(t *testing.T, db *testdb.DB) {
-			p := startProducer(t, db, time.Hour, []string{"published", "returned", "returned"})
+		check := func(t *testing.T, p *producer, subscriber string) {
 			p.Router.AddPublisherDecorators(func(next message.Publisher) (message.Publisher, error) { return decorated{next, c.change}, nil })
-			p.addShipping("amqp.Subscriber", p.events)
+			p.addShipping(subscriber, p.events)
 
 			p.commitCancelled("1")
 			require.Eventually(t, "only the decorator's messages have arrived", func() bool { return slices.Equal(p.outlet.arrived(), c.added) })
 			require.Equal(t, "the redelivery is acked", p.isAcked("1"), true)
 			require.Equal(t, "outputs", p.outlet.arrived(), slices.Concat(c.added, p.outputsOf("1"), c.added))
+		}
+
+		ways := map[string][]string{name: {"published", "returned", "returned"}}
+
+		forEachWay(t, ways, "for a broker", func(t *testing.T, db *testdb.DB, topics []string) {
+			check(t, startProducer(t, db, time.Hour, topics), "amqp.Subscriber")
+		})
+
+		forEachWay(t, ways, "for a GoChannel", func(t *testing.T, db *testdb.DB, topics []string) {
+			p := startProducer(t, db, time.Hour, topics)
+
+			local, err := p.Inbox.Publisher("local", localOutlet{p.outlet})
+			require.OK(t, err)
+
+			p.events = local
+			check(t, p, "nats.Subscriber")
 		})
 	}
 }
