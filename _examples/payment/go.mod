@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270101072122-dc12837828b7
+	github.com/watermill-inbox/inbox v0.0.0-20270101092010-8c547919d66f
 	modernc.org/sqlite v1.62.0
 )
 
