@@ -18,9 +18,18 @@ func Synchronous() []string {
 // StartStandby starts a streaming standby below dir. The server must be running with the [Synchronous] settings.
 func (p *Postgres) StartStandby(ctx context.Context, dir string) (*Postgres, error) {
 	standby := NewPostgres(dir, slices.Concat(p.given, []string{"primary_conninfo=" + p.Addr()})...)
+
+	return standby, p.startFromBackup(ctx, standby)
+}
+
+// startFromBackup replaces a standby's data with a backup of the server, and starts the standby.
+func (p *Postgres) startFromBackup(ctx context.Context, standby *Postgres) error {
 	data := standby.path("data")
 
-	return standby, standby.start(ctx, func(ctx context.Context) error {
+	return standby.start(ctx, func(ctx context.Context) error {
+		if err := os.RemoveAll(data); err != nil {
+			return err
+		}
 		if err := standby.RunTool(ctx, "pg_basebackup", "-d", p.Addr(), "-D", data, "--checkpoint=fast", "--no-sync"); err != nil {
 			return err
 		}
@@ -46,7 +55,9 @@ func (p *Postgres) FailOver(ctx context.Context, standby *Postgres) error {
 	if err := p.RunTool(ctx, "pg_ctl", "promote", "-D", p.path("data")); err != nil {
 		return err
 	}
-	return standby.Start(ctx)
+	// The standby's own data may end in a WAL record that was cut at a segment's end. PostgreSQL 15 then cannot follow the new
+	// timeline: it waits or panics, and all commits wait for ever.
+	return p.startFromBackup(ctx, standby)
 }
 
 // RunTool runs a program of the machine's PostgreSQL installation as the owner of the server's data.
