@@ -97,10 +97,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 
 	// tern 130
 	forOneDriver(t, "works beside a publication of all tables", func(t *testing.T, shared *testdb.DB) {
-		shared.Exec(t, "CREATE DATABASE "+shared.Schema) // since tables of other tests have no key
-		t.Cleanup(func() { shared.Exec(t, "DROP DATABASE "+shared.Schema) })
-
-		db := testdb.OpenOn(t, shared.Engine, strings.Replace(shared.DSN, "/postgres?", "/"+shared.Schema+"?", 1))
+		db := shared.OpenApart(t) // since tables of other tests have no key
 		db.EffectsTable(t)
 
 		ib := db.New(t, consumer)
