@@ -189,6 +189,15 @@ func TestAHealthyDatabaseExcusesNothing(t *testing.T) {
 		require.Equal(t, "calls", s.calls.Load(), 1)
 	})
 
+	// Behind a busy PgBouncer, each new transaction waits for a server connection, and so would a probe.
+	testdb.ForEach(t, engines, "a handler's own timeout, even if the next transaction is slow", func(t *testing.T, db *testdb.DB) {
+		s := wired(t, db)
+		delayNext := func(context.Context) { s.line.DelayOnce("inbox_probe", probeTimeout/2) }
+		s.start(smallPool, func(ctx context.Context) { <-ctx.Done() }, delayNext)
+		requirePoisoned(s)
+		require.Equal(t, "calls", s.calls.Load(), 1)
+	})
+
 	testdb.ForEach(t, testdb.Postgres, "a handler whose trigger stalls each commit", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE FUNCTION "+db.Table("stall")+"() RETURNS trigger LANGUAGE plpgsql AS "+
 			"$$ BEGIN PERFORM pg_sleep(4); RAISE 'refused'; END $$")

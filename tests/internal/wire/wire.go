@@ -18,6 +18,7 @@ type Wire struct {
 	listener  net.Listener
 	untilCut  atomic.Int64           // transfers, see CutAt
 	lastWords atomic.Pointer[[]byte] // see VanishAfter
+	slowWords atomic.Pointer[slowWords]
 
 	mu     sync.Mutex
 	target string        // empty: there is no server
@@ -125,6 +126,10 @@ func (w *Wire) pipe(h *host, from, to net.Conn, passing func()) {
 		silent, delay := w.silent, w.delay
 		w.mu.Unlock()
 
+		if slow := w.slowWords.Load(); slow != nil && bytes.Contains(buffer[:n], slow.text) && w.slowWords.CompareAndSwap(slow, nil) {
+			delay += slow.delay
+		}
+
 		time.Sleep(delay)
 
 		if silent != nil {
@@ -208,6 +213,16 @@ func (w *Wire) Delay(d time.Duration) {
 	defer w.mu.Unlock()
 
 	w.delay = d
+}
+
+// DelayOnce delays the next transfer that contains a text.
+func (w *Wire) DelayOnce(text string, d time.Duration) {
+	w.slowWords.Store(&slowWords{[]byte(text), d})
+}
+
+type slowWords struct {
+	text  []byte
+	delay time.Duration
 }
 
 // Hush keeps all bytes back. The sockets stay open.
