@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/watermill-inbox/inbox"
@@ -97,6 +98,71 @@ func TestOwnTransactions(t *testing.T) {
 			return s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "own"), s.write(ctx, "other"), errFailed) })
 		}), "would also undo")
 		s.RequireOnce(t)
+	})
+
+	everywhere(t, "may roll back to their own savepoint, unless that would lose another write", func(t *testing.T, s *service) {
+		// A statement with the prefix "beside" is a write outside the transaction.
+		handle := func(statements ...string) error {
+			return s.handle(t, func(ctx context.Context) error {
+				return s.transact(ctx, func(tx *sql.Tx) error {
+					for _, statement := range statements { // ignores errors, as GORM does for a rollback
+						if effect, isBeside := strings.CutPrefix(statement, "beside "); isBeside {
+							_ = s.write(ctx, effect)
+						} else {
+							_, _ = tx.ExecContext(ctx, statement)
+						}
+					}
+
+					return nil
+				})
+			})
+		}
+
+		for _, statements := range [][]string{
+			{"SAVEPOINT a", s.add("own"), "beside lost", "ROLLBACK TO SAVEPOINT a"},
+			{"SAVEPOINT a", "beside lost", "SAVEPOINT b", "rollback to A"},
+		} {
+			require.ErrorNames(t, handle(statements...), "would also undo")
+		}
+
+		s.RequireOnce(t)
+		require.OK(t, handle("beside before", "SAVEPOINT a", s.add("undone"), "ROLLBACK TO SAVEPOINT a"))
+		require.OK(t, handle("SAVEPOINT a", "beside between", "SAVEPOINT b", s.add("undone"), "ROLLBACK TO b", "RELEASE SAVEPOINT a"))
+		require.OK(t, handle("SAVEPOINT a", "beside replaced", "SAVEPOINT a", s.add("undone"), "ROLLBACK TO a"))
+		s.RequireOnce(t, "before", "between", "replaced")
+	})
+
+	everywhere(t, "may roll back to their own savepoint beside a query that calls a function", func(t *testing.T, s *service) {
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error {
+				return errors.Join(
+					errorOf(tx.ExecContext(ctx, "SAVEPOINT a")),
+					s.joined.QueryRowContext(ctx, "SELECT ltrim(' a')").Scan(new(string)),
+					errorOf(tx.ExecContext(ctx, s.add("undone"))),
+					errorOf(tx.ExecContext(ctx, "ROLLBACK TO a")),
+					errorOf(tx.ExecContext(ctx, s.add("kept"))),
+				)
+			})
+		}))
+		s.RequireOnce(t, "kept")
+	})
+
+	// docs/data-layers.md states this limit.
+	testdb.ForEach(t, testdb.Postgres, "undo a function's write in a query beside their own savepoint", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		db.Exec(t, "CREATE FUNCTION "+db.Table("note")+"() RETURNS void LANGUAGE sql AS $$"+s.add("undone")+"$$")
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error {
+				return errors.Join(
+					errorOf(tx.ExecContext(ctx, s.add("kept"))),
+					errorOf(tx.ExecContext(ctx, "SAVEPOINT a")),
+					errorOf(s.joined.ExecContext(ctx, "SELECT "+db.Table("note")+"()")),
+					errorOf(tx.ExecContext(ctx, "ROLLBACK TO a")),
+				)
+			})
+		}))
+		s.RequireOnce(t, "kept")
 	})
 
 	testdb.ForEachDialect(t, "may wait for a goroutine that waits for its turn", func(t *testing.T, db *testdb.DB) {
