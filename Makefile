@@ -20,7 +20,7 @@ REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/b
 # are left to `make test_full`. The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
 QUICK = ./tests/storing/stored ./tests/once/batching ./tests/once/conformance ./tests/once/joining ./tests/storing/onfailure \
 	./tests/once/publishing ./tests/watermill/middlewares ./tests/ordinary/poisonqueue ./tests/once/faults ./tests/databases/contract \
-	./tests/watermill/wiring ./tests/brokers/delivery $(UNITS)
+	./tests/watermill/wiring ./tests/brokers/delivery ./tests/once/autojoin $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which. SUITES selects other packages.
 COUNT ?= 1

@@ -227,3 +227,29 @@ func TestAHandlerThatRepliesPasses(t *testing.T) {
 
 	inboxtest.RequireOnce(t, newEnv(t), chargeWithReceipt, request, inboxtest.Count(t, `SELECT count(*) FROM charges`))
 }
+
+func TestAHandlerWithoutItsContextPassesWithAutoJoin(t *testing.T) {
+	t.Parallel()
+
+	for _, dropped := range []context.Context{context.Background(), context.TODO()} {
+		env, broker, msg := newEnv(t, inbox.WithAutoJoin()), &uuidSet{}, order("1")
+
+		publisher, err := env.Inbox.Publisher("events", broker)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		handler := func(*message.Message) error {
+			_, err := env.Inbox.DB().ExecContext(dropped, insertCharge, "1")
+
+			return errors.Join(err, publisher.Publish("receipts", receiptWith(dropped)))
+		}
+
+		inboxtest.RequireOnce(t, env, handler, msg, inboxtest.Count(t, `SELECT count(*) FROM charges`))
+
+		published, err := inboxtest.Deliver(t, env, handler, msg)
+		if err != nil || len(published) != 1 || broker.size() != 1 {
+			t.Errorf("Deliver returned %d messages, and the broker saw %d UUIDs: %v", len(published), broker.size(), err)
+		}
+	}
+}

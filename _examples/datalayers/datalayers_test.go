@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -100,10 +101,10 @@ func TestEveryLayer(t *testing.T) {
 		},
 		"charges once in batches": chargeInBatches,
 	} {
-		onEachEngine(t, sentence, func(t *testing.T, db database) {
+		testAll := func(t *testing.T, db database, handlers map[string]message.NoPublishHandlerFunc) {
 			want := 0
 
-			for layer, charge := range layers(t, db) {
+			for layer, charge := range handlers {
 				t.Log(layer)
 
 				want += test(t, db, charge)
@@ -111,8 +112,46 @@ func TestEveryLayer(t *testing.T) {
 					t.Fatalf("%d charges, want %d", got, want)
 				}
 			}
-		})
+		}
+
+		onEachEngine(t, sentence, func(t *testing.T, db database) { testAll(t, db, layers(t, db)) })
+		onEachEngine(t, sentence+" without the context", func(t *testing.T, db database) {
+			testAll(t, db, layersWithoutContext(t, db))
+		}, inbox.WithAutoJoin())
 	}
+}
+
+// layersWithoutContext hides the message's context from each library, and adds the common calls that take no context.
+func layersWithoutContext(t *testing.T, db database) map[string]message.NoPublishHandlerFunc {
+	t.Helper()
+
+	const insert = `INSERT INTO charges (order_id, cents) VALUES ('4711', 995)`
+
+	orm, extended := openGORM(t, db), sqlx.NewDb(db.Inbox.DB(), db.dialect.String())
+	handlers := map[string]message.NoPublishHandlerFunc{
+		"gorm without WithContext": func(*message.Message) error { return orm.Create(&gormCharge{OrderID: "4711", Cents: 995}).Error },
+		"sqlx with Beginx": func(*message.Message) error {
+			tx, err := extended.Beginx()
+			if err != nil {
+				return err
+			}
+			defer tx.Rollback() //nolint:errcheck // does nothing after the commit
+
+			if _, err := tx.Exec(insert); err != nil {
+				return err
+			}
+
+			return tx.Commit()
+		},
+	}
+
+	for layer, charge := range layers(t, db) {
+		if !strings.HasPrefix(layer, "pgx") { // these take the transaction from the context
+			handlers[layer] = func(msg *message.Message) error { return charge(msg.Copy()) }
+		}
+	}
+
+	return handlers
 }
 
 // chargeInBatches delivers bursts of orders until some share a transaction. One order of each burst fails after its work.

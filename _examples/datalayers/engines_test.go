@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,40 +30,40 @@ type database struct {
 }
 
 // onEachEngine runs a test in parallel on all engines.
-func onEachEngine(t *testing.T, sentence string, test func(t *testing.T, db database)) {
+func onEachEngine(t *testing.T, sentence string, test func(t *testing.T, db database), opts ...inbox.Option) {
 	t.Helper()
 
 	for _, engine := range []inbox.Dialect{inbox.SQLite, inbox.Postgres, inbox.MySQL} {
 		t.Run(engine.String()+": "+sentence, func(t *testing.T) {
 			t.Parallel()
-			test(t, newDatabase(t, engine))
+			test(t, newDatabase(t, engine, opts...))
 		})
 	}
 }
 
-func newDatabase(t *testing.T, engine inbox.Dialect) database {
+func newDatabase(t *testing.T, engine inbox.Dialect, opts ...inbox.Option) database {
 	t.Helper()
 
 	db, key := database{dialect: engine}, "INTEGER PRIMARY KEY"
-	name, batching := "datalayers_"+strings.ToLower(watermill.NewShortUUID()), inbox.WithBatching(8)
+	name := "datalayers_" + strings.ToLower(watermill.NewShortUUID())
 	db.schema = name
-	consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
+	opts = append(slices.Clip(opts), inbox.WithBatching(8), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 
 	switch engine {
 	case inbox.SQLite:
-		db.Env = inboxtest.New(t, batching, consumer)
+		db.Env = inboxtest.New(t, opts...)
 	case inbox.Postgres:
 		db.dsn, key = address(t, "INBOX_TEST_POSTGRES")+"&search_path="+name, "SERIAL PRIMARY KEY"
 		pool := open(t, "pgx", db.dsn)
 		createSchema(t, pool, name, " CASCADE")
-		db.Env = inboxtest.NewWith(t, pool, engine, batching, consumer, inbox.WithTable(name+".inbox"))
+		db.Env = inboxtest.NewWith(t, pool, engine, append(opts, inbox.WithTable(name+".inbox"))...)
 	case inbox.MySQL:
 		config, err := mysql.ParseDSN(address(t, "INBOX_TEST_MARIADB"))
 		check(t, err)
 		createSchema(t, open(t, "mysql", config.FormatDSN()), name, "")
 		config.DBName, config.MultiStatements, key = name, true, key+" AUTO_INCREMENT"
 		db.dsn = config.FormatDSN()
-		db.Env = inboxtest.NewWith(t, open(t, "mysql", db.dsn), engine, batching, consumer)
+		db.Env = inboxtest.NewWith(t, open(t, "mysql", db.dsn), engine, opts...)
 	}
 
 	db.Exec(t, strings.ReplaceAll(tables, "INTEGER PRIMARY KEY", key))

@@ -82,6 +82,7 @@ func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
 	const mayOmitSavepoints = false
 
 	r.Session.BeginCall(c.members[0], mayOmitSavepoints)
+	c.members[0].Resume()
 
 	run := func() error {
 		fnCtx := process.Values{Context: ctx, Of: c.messages[0].Context()}

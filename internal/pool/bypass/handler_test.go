@@ -93,6 +93,38 @@ func TestFindIgnoresTheFramesOfAnAbortedHandler(t *testing.T) {
 	}
 }
 
+func TestFindReturnsAHandlerToItsOwnDeferredCalls(t *testing.T) {
+	t.Parallel()
+
+	for name, abort := range map[string]func(){"panic": func() { panic("on purpose") }, "Goexit": runtime.Goexit} {
+		outer, pool := newHandler()
+		inner, found := &Handler{DB: outer.DB}, make(chan *Handler, 3)
+
+		go func() {
+			defer func() {
+				_ = recover()
+				found <- Find(pool)
+			}()
+
+			_ = outer.Run(func() error {
+				defer func() { found <- Find(pool) }()
+
+				return inner.Run(func() error {
+					defer func() { found <- Find(pool) }()
+
+					abort()
+
+					return nil
+				})
+			})
+		}()
+
+		if got, want := []*Handler{<-found, <-found, <-found}, []*Handler{inner, outer, nil}; !slices.Equal(got, want) {
+			t.Errorf("%s: found %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestNumbersAreReadFromTheStack(t *testing.T) {
 	t.Parallel()
 
@@ -100,7 +132,7 @@ func TestNumbersAreReadFromTheStack(t *testing.T) {
 		_ = callWithNumber(1000, func() error {
 			return callWithNumber(number, func() error {
 				atDepth(number, func() {
-					if got, _ := stackMarks.numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
+					if got := stackMarks.readStack().numbers; !slices.Equal(got, []int{number, 1000}) {
 						t.Errorf("got %v for %d", got, number)
 					}
 				})

@@ -10,8 +10,12 @@ import (
 // The number is read back from the return addresses. Number 0 has no digits.
 //
 // For example, 6 is 12 in base 4. callWithNumber(6, fn) calls digit2, which leads to digit1, then to start, and then to
-// fn. numbersOnStack walks outwards from fn: start begins a number, and the digits 1 and 2 follow. learnMarks finds out
+// fn. readStack walks outwards from fn: start begins a number, and the digits 1 and 2 follow. learnMarks finds out
 // once which return address belongs to which of these functions.
+//
+// A panic keeps all frames on the stack while deferred functions run, also those of a handler that has ended and whose
+// number another handler may have. So the handler's end continues the panic in the function leave, whose frame cancels
+// the next number further out.
 
 const base = 4
 
@@ -49,12 +53,25 @@ func digit3(rest int, fn func() error) error { return callWithNumber(rest, fn) }
 //go:noinline
 func start(fn func() error) error { return fn() }
 
-// marks are the return addresses in start, in the functions of the digits, and in the runtime's functions that run
-// deferred calls.
+//go:noinline
+func leave(fn func()) { fn() }
+
+// continueAbort is called by a deferred function after a numbered call has panicked with value, or, if value is nil, has
+// ended its goroutine.
+func continueAbort(value any) {
+	leave(func() {
+		if value != nil {
+			panic(value)
+		}
+
+		runtime.Goexit()
+	})
+}
+
+// marks are the return addresses in start, in the functions of the digits, and in leave.
 type marks struct {
-	start   uintptr
-	digits  [base]uintptr
-	unwinds [2]uintptr // the callers of deferred functions during a panic and during runtime.Goexit
+	start, leave uintptr
+	digits       [base]uintptr
 }
 
 // stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds
@@ -76,68 +93,90 @@ func learnMarks() (m marks) {
 		return nil
 	})
 
-	m.unwinds = [2]uintptr{unwindMark(func() { panic("probe") }), unwindMark(runtime.Goexit)}
+	leave(func() {
+		var caller [1]uintptr
 
-	const probe = 1*base*base*base + 0*base*base + 3*base + 2
+		runtime.Callers(2, caller[:])
 
-	_ = callWithNumber(probe, func() error {
-		if numbers, _ := m.numbersOnStack(); !slices.Equal(numbers, []int{probe}) {
-			m = marks{}
-		}
-
-		return nil
+		m.leave = caller[0]
 	})
+
+	if !m.survive(func() { panic("probe") }) || !m.survive(runtime.Goexit) {
+		return marks{}
+	}
 
 	return m
 }
 
-// unwindMark returns the address from which the runtime runs deferred calls after abort, which panics or ends its
-// goroutine.
-func unwindMark(abort func()) uintptr {
-	mark := make(chan uintptr)
+// survive reports whether numbers can be read back, also while abort unwinds a nested call.
+func (m *marks) survive(abort func()) (works bool) {
+	const outer, inner = 1*base*base*base + 0*base*base + 3*base + 2, 1
+
+	var inside, outside []int
+
+	done := make(chan struct{})
 
 	go func() {
-		defer func() {
-			var caller [1]uintptr
+		defer close(done)
 
-			runtime.Callers(2, caller[:]) // without Callers and this function
+		_ = callWithNumber(outer, func() error {
+			defer func() {
+				outside = m.readStack().numbers
+				_ = recover()
+			}()
+			defer func() { continueAbort(recover()) }()
 
-			_ = recover()
-			mark <- caller[0]
-		}()
+			return callWithNumber(inner, func() error {
+				defer func() { inside = m.readStack().numbers }()
 
-		abort()
+				abort()
+
+				return nil
+			})
+		})
 	}()
 
-	return <-mark
+	<-done
+
+	return slices.Equal(inside, []int{inner, outer}) && slices.Equal(outside, []int{outer})
 }
 
-// numbersOnStack returns the numbers of the calling goroutine, innermost first. The numbers in numbers[:current]
-// belong to calls that are certainly running. The frames of the other calls may be left over: a panic keeps all frames
-// on the stack until the deferred function that recovers has returned.
-func (m *marks) numbersOnStack() (numbers []int, current int) {
+// stack is what the calling goroutine's stack says.
+type stack struct {
+	numbers []int  // of the running calls, innermost first
+	path    uint64 // a hash of the return addresses inside the innermost of these calls
+}
+
+func (m *marks) readStack() (s stack) {
+	const prime = 1099511628211
+
 	var (
-		stack     [128]uintptr
-		unwinding bool
+		addresses [128]uintptr
+		left      int  // how many of the next numbers belong to calls that have ended
+		isRunning bool // the digits belong to the last of s.numbers
 	)
 
-	for skip, n := 0, len(stack); n == len(stack); skip += n {
-		n = runtime.Callers(skip, stack[:])
+	for skip, n := 0, len(addresses); n == len(addresses); skip += n {
+		n = runtime.Callers(skip, addresses[:])
 
-		for _, address := range stack[:n] {
-			if address == m.start {
-				numbers = append(numbers, 0)
-			} else if digit := slices.Index(m.digits[:], address); digit >= 0 && len(numbers) > 0 {
-				last := len(numbers) - 1
-				numbers[last] = numbers[last]*base + digit
-			}
-
-			unwinding = unwinding || slices.Contains(m.unwinds[:], address)
-			if !unwinding {
-				current = len(numbers)
+		for _, address := range addresses[:n] {
+			switch digit := slices.Index(m.digits[:], address); {
+			case address == m.leave:
+				left++
+			case address == m.start && left > 0:
+				left--
+				isRunning = false
+			case address == m.start:
+				s.numbers = append(s.numbers, 0)
+				isRunning = true
+			case digit >= 0 && isRunning:
+				last := len(s.numbers) - 1
+				s.numbers[last] = s.numbers[last]*base + digit
+			case len(s.numbers) == 0:
+				s.path = (s.path ^ uint64(address)) * prime
 			}
 		}
 	}
 
-	return numbers, current
+	return s
 }

@@ -18,20 +18,22 @@ import (
 //     connection is closed after the transaction.
 type connSession struct {
 	scope   *session.Scope // nil before the first statement that joins a handler
+	sticks  bool           // a statement has had the handler's context, see steer
 	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers
 	failed  bool           // a later statement has failed, and may have been meant to undo the change
 }
 
 // steer remembers the scope of a statement that joins a handler's transaction. It sends a later statement without a
 // handler's context to the same scope while that handler runs. It keeps a route that asks for the pool on purpose, or
-// that reports writes.
+// that reports writes. An auto-joined statement does not steer others, because web requests may share its sql.Conn.
 func (cs *connSession) steer(route Route) Route {
 	switch {
 	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()): // a new transaction
-		*cs = connSession{scope: route.Scope}
+		*cs = connSession{scope: route.Scope, sticks: !route.AutoJoined}
 	case route.Scope != nil: // the same transaction, perhaps in another scope
 		cs.scope = route.Scope
-	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil: // the context is missing
+		cs.sticks = cs.sticks || !route.AutoJoined
+	case cs.sticks && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil: // the context is missing
 		return Route{Scope: cs.scope}
 	}
 

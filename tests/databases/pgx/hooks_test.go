@@ -343,3 +343,65 @@ func TestARequestGetsItsTenantAfterARollbackHasUndoneAHook(t *testing.T) {
 	require.OK(t, pool.QueryRow(as(t.Context(), tenants[0]), "SHOW app.tenant").Scan(&got))
 	require.Equal(t, "tenant", got, tenants[0])
 }
+
+type spanKey struct{}
+
+// See docs/tenants.md.
+func TestAHookThatAlsoReadsASpanNeedsTheTenantInTheContext(t *testing.T) {
+	t.Parallel()
+
+	s, pool := hookCase{prepare: func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		_ = ctx.Value(spanKey{})
+
+		return setTenant(ctx, conn)
+	}}.start(t)
+
+	for inContext, want := range map[string]string{"": "", "acme": "acme"} {
+		var got string
+
+		require.OK(t, s.Handle("with "+inContext, func(ctx context.Context) error {
+			ctx = as(context.WithValue(ctx, spanKey{}, "span"), inContext)
+
+			tx, _ := pgxinbox.TxFromContext(ctx)
+			if _, err := tx.Exec(ctx, "SELECT set_config('app.tenant', 'acme', true)"); err != nil {
+				return err
+			}
+
+			return pool.QueryRow(ctx, "SELECT current_setting('app.tenant')").Scan(&got)
+		}))
+		require.Equal(t, "the tenant of the pool's statement", got, want)
+	}
+}
+
+// See docs/tenants.md.
+func TestAHookThatRejectsATenantNeedsThatTenantAfterTheInbox(t *testing.T) {
+	t.Parallel()
+
+	s, pool := hookCase{prepare: func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		if tenantOf(ctx) == "suspended" {
+			return true, errDeclined
+		}
+
+		return setTenant(ctx, conn)
+	}}.start(t)
+
+	handleAs := func(tenant string) error {
+		return s.Handle(tenant, func(ctx context.Context) error { return pool.QueryRow(as(ctx, tenant), whoAmI).Scan(new(string)) })
+	}
+
+	require.OK(t, handleAs("acme"))
+	require.ErrorIs(t, handleAs("suspended"), errDeclined)
+	require.OK(t, handleAs("globex"))
+	require.Equal(t, "outages", s.Log.Count("cannot reach"), 0)
+
+	early, cancel := context.WithCancel(as(t.Context(), "suspended"))
+	held := make(chan error)
+
+	go func() {
+		held <- fixture.Handle(s.Inbox, message.NewMessageWithContext(early, "early", nil), func(context.Context) error { return nil })
+	}()
+
+	require.Eventually(t, "an early tenant looks like an outage", func() bool { return s.Log.Count("cannot reach") > 0 })
+	cancel()
+	require.ErrorIs(t, require.Await(t, "the early tenant's event", held), context.Canceled)
+}

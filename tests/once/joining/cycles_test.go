@@ -3,6 +3,7 @@ package joining_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,7 +50,7 @@ func newWatchedService(t *testing.T, db *testdb.DB, size int, resume time.Durati
 	return newCounterService(t, db, size, opts...)
 }
 
-const rollbackWarning = "has rolled back the transaction"
+const blockingWarning = "was waiting while others waited"
 
 // guardedCounter is a repository with a mutex.
 type guardedCounter struct {
@@ -99,7 +100,7 @@ func TestMutexCycle(t *testing.T) {
 		require.OK(t, require.Await(t, "the request", requested))
 		require.OK(t, s.handleMany(t, 1, handler)[0])
 		require.Equal(t, "increments", s.count(t), 3)
-		s.requireWarnings(t, rollbackWarning, 1)
+		s.requireWarnings(t, blockingWarning, 1)
 	}
 
 	testdb.ForEach(t, testdb.Servers, "over a lock fails the attempt", func(t *testing.T, db *testdb.DB) {
@@ -112,6 +113,19 @@ func TestMutexCycle(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "is found by a role that cannot see locks", func(t *testing.T, db *testdb.DB) {
 		requireBroken(t, newWatchedService(t, asLimitedUser(t, db), 5, time.Minute), "one of its locks")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "is named before WithTxTimeout ends it", func(t *testing.T, db *testdb.DB) {
+		const limit = 9 * time.Second
+
+		s, began := newWatchedService(t, db, 5, time.Minute, inbox.WithTxTimeout(limit)), time.Now()
+		handler, requested := (&guardedCounter{s: s}).addAroundRequest()
+
+		require.ErrorNames(t, s.handleMany(t, 1, handler)[0], "WithTxTimeout")
+		require.OK(t, require.Await(t, "the request", requested))
+		require.Equal(t, "the option has ended the transaction", time.Since(began) >= limit, true)
+		require.Equal(t, "the cause is logged", len(s.Log.Warnings(blockingWarning, "mutex")) > 0, true)
+		require.ErrorNames(t, s.Log.Errors()[0].Err, "is still open", "one of its locks")
 	})
 
 	testdb.ForEach(t, testdb.Servers, "after TxFromContext repeats the handler", func(t *testing.T, db *testdb.DB) {
@@ -197,7 +211,7 @@ func TestSlowHandlerWithAQueue(t *testing.T) {
 			})
 		}))
 		require.Equal(t, "calls", calls.Load(), 1)
-		s.requireWarnings(t, rollbackWarning, 0)
+		s.requireWarnings(t, blockingWarning, 0)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "commits although its role cannot see locks", func(t *testing.T, db *testdb.DB) {
@@ -226,7 +240,41 @@ func TestSlowHandlerWithAQueue(t *testing.T) {
 		})[0])
 		require.OK(t, require.Await(t, "the request", requested))
 		require.Equal(t, "increments", s.count(t), 2)
-		s.requireWarnings(t, rollbackWarning, 0)
+		s.requireWarnings(t, blockingWarning, 0)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "runs once without a warning under the advised WithTxTimeout", func(t *testing.T, db *testdb.DB) {
+		s, calls, requested := newWatchedService(t, db, 5, time.Minute, inbox.WithTxTimeout(require.Patience)), 0, make(chan error, 1)
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			calls++
+
+			defer time.Sleep(slow)
+			defer func() { go func() { requested <- s.raise(context.Background()) }() }()
+
+			return s.raise(ctx)
+		})[0])
+		require.OK(t, require.Await(t, "the request", requested))
+		require.Equal(t, "calls", calls, 1)
+		s.requireWarnings(t, blockingWarning, 0)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "keeps its session to itself under WithTxTimeout", func(t *testing.T, db *testdb.DB) {
+		s, requested, found := newCounterService(t, db, 5, inbox.WithTxTimeout(18*time.Second)), make(chan error, 1), 0
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error {
+				err := cmp.Or(errorOf(tx.Exec(s.increment())), tx.QueryRow("SELECT SQL_CALC_FOUND_ROWS * FROM ("+abc+") AS t LIMIT 1").Scan(new(string)))
+
+				go func() { requested <- s.raise(context.Background()) }()
+
+				require.Eventually(t, "the warning", func() bool { return s.Log.Count(blockingWarning) > 0 })
+
+				return cmp.Or(err, tx.QueryRow("SELECT FOUND_ROWS()").Scan(&found))
+			})
+		})[0])
+		require.OK(t, require.Await(t, "the request", requested))
+		require.Equal(t, "found rows", found, 3)
 	})
 
 	testdb.ForEach(t, testdb.Servers, "is repeated once, and then keeps its lock", func(t *testing.T, db *testdb.DB) {

@@ -47,6 +47,61 @@ func TestAStatementThatIsPreparedForEachCallSurvivesAMigration(t *testing.T) {
 	}
 }
 
+func TestANewPrepareSurvivesAMigrationWhileAnotherRequestExecutesItsText(t *testing.T) {
+	t.Parallel()
+
+	for name, in := range places {
+		testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "in "+name, func(t *testing.T, db *testdb.DB) {
+			s := fixture.New(t, db, fixture.Consumer("billing"))
+			insert := s.InsertEffect() + " RETURNING *"
+
+			loop, err := s.Inbox.DB().PrepareContext(t.Context(), insert)
+			require.OK(t, err)
+
+			defer loop.Close()
+
+			require.OK(t, errorOf(loop.ExecContext(t.Context(), "first")))
+
+			unread, err := loop.QueryContext(t.Context(), "unread")
+			require.OK(t, err)
+
+			defer unread.Close()
+
+			require.OK(t, errorOf(loop.ExecContext(t.Context(), "on a second connection")))
+			db.Exec(t, "ALTER TABLE "+db.Table("effects")+" ADD COLUMN amount integer")
+
+			require.OK(t, in(s, func(ctx context.Context) error {
+				return errorOf(perCall{s.Inbox.DB()}.exec(ctx, nil, insert, []any{"migrated"}))
+			}))
+			require.OK(t, unread.Err())
+			db.RequireOnce(t, "first", "unread", "on a second connection", "migrated")
+		})
+	}
+}
+
+// The procedure fails with the code of a stale statement.
+func TestAKeptCallThatFailsAfterItsOwnCommitIsNotRepeated(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Postgres, "in a request", func(t *testing.T, db *testdb.DB) {
+		s, procedure := fixture.New(t, db), db.Table("charge")
+		db.Exec(t, "CREATE PROCEDURE "+procedure+"(text) LANGUAGE plpgsql AS $$ BEGIN "+
+			s.InsertEffect()+"; COMMIT; RAISE feature_not_supported; END $$")
+
+		stmt, err := s.Inbox.DB().PrepareContext(t.Context(), "CALL "+procedure+"($1)")
+		require.OK(t, err)
+
+		defer stmt.Close()
+
+		charges := []string{"1", "2", "3"}
+		for _, charge := range charges {
+			require.ErrorNames(t, errorOf(stmt.ExecContext(t.Context(), charge)), "feature_not_supported")
+		}
+
+		db.RequireOnce(t, charges...)
+	})
+}
+
 func TestAKeptStatementStaysPreparedUntilItIsClosed(t *testing.T) {
 	t.Parallel()
 
