@@ -101,3 +101,26 @@ func TestTheStampFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
 		}
 	}
 }
+
+func TestTheReservationFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
+	t.Parallel()
+
+	for _, routed := range []*wire.Publication{nil, &someOutputs().Kept[0]} {
+		outputs := someOutputs()
+		outputs.Stamp, outputs.Routed = 1, routed
+		earlier := wire.AppendOutputs(nil, outputs)
+
+		outputs.Reservation = wire.Reservation{Holder: 1<<63 + 1, Until: 1798761600000}
+		encoded := wire.AppendOutputs(nil, outputs)
+
+		got, err := wire.DecodeOutputs(encoded)
+		if err != nil || got.Reservation != outputs.Reservation || (got.Routed == nil) != (routed == nil) {
+			t.Errorf("decoded %+v: %v", got, err)
+		}
+
+		got, err = wire.DecodeOutputs(encoded[:len(earlier)])
+		if err != nil || !bytes.Equal(wire.AppendOutputs(nil, got), earlier) {
+			t.Errorf("without the reservation, decoded %+v: %v", got, err)
+		}
+	}
+}

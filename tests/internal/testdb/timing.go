@@ -23,10 +23,18 @@ func (db *DB) SetTiming(t testing.TB, change func(d *timing.Durations)) {
 func (db *DB) SetDuration(t testing.TB, name string, value time.Duration) {
 	t.Helper()
 	db.SetTiming(t, func(d *timing.Durations) {
-		if field := reflect.ValueOf(d).Elem().FieldByName(name); field.IsValid() {
-			field.SetInt(int64(value))
-		} else if os.Getenv("INBOX_TEST_RELEASE") == "" {
+		if !SetByName(d, name, value) && os.Getenv("INBOX_TEST_RELEASE") == "" {
 			t.Fatalf("timing.Durations has no field %s", name)
 		}
 	})
+}
+
+// SetByName sets a duration, and reports whether this version of the library has it.
+func SetByName(d *timing.Durations, name string, value time.Duration) bool {
+	field := reflect.ValueOf(d).Elem().FieldByName(name)
+	if field.IsValid() {
+		field.SetInt(int64(value))
+	}
+
+	return field.IsValid()
 }

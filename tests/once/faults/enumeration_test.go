@@ -22,7 +22,11 @@ import (
 
 func TestMain(m *testing.M) {
 	// The timer's statements would take faults that are meant for a delivery. See TestFaultsWhileOutputsAreDeleted.
-	timing.Set(nil, func(d *timing.Durations) { d.Forget = time.Hour })
+	// Without that timer, a duplicate in a new process would wait out each reservation, with a number of reads that varies.
+	timing.Set(nil, func(d *timing.Durations) {
+		d.Forget = time.Hour
+		testdb.SetByName(d, "Reservation", 0)
+	})
 
 	if running.All() { // all pairs of faults keep about 2 GB alive, so the Makefile's limit would cause constant collections
 		debug.SetMemoryLimit(4 << 30)

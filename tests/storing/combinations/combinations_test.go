@@ -44,6 +44,9 @@ var wirings = []wiring{
 	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat, plugin),
 	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker, poisonTopic),
 	wire(viaAddHandler, storeOnFailure, keptCollisions, audit, lateEventID, silenced, heartbeat),
+	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, publishing, droppedContext),
+	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, droppedContext),
+	wire(viaAddHandler, storeOnFailure, publishing, outputs, timeout, repository, droppedContext),
 }
 
 func TestHistories(t *testing.T) {

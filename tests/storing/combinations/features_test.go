@@ -93,7 +93,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
-	repository, silenced, heartbeat, plugin, poisonTopic,
+	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -130,6 +130,8 @@ var (
 	silenced = &feature{name: "WithoutWarnings", option: inbox.WithoutWarnings("id-collision", "timeout-outside", audit.warning, lateEventID.warning)}
 	// heartbeat calls Inbox.Run, and lets an operator mark the consumer and ask for its health at each restart. Marks must change no event.
 	heartbeat = &feature{name: "heartbeat"}
+	// droppedContext writes and publishes without the context. The model ignores this feature, so it must change no result.
+	droppedContext = &feature{name: "WithAutoJoin", option: inbox.WithAutoJoin(), fits: func(w wiring) bool { return !w.has(boundSession) }}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}
 )

@@ -120,7 +120,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 		}
 	case s.has(repository):
 		return func(msg *message.Message) error {
-			tx, err := s.Inbox.DB().BeginTx(msg.Context(), nil)
+			tx, err := s.Inbox.DB().BeginTx(s.passed(msg.Context()), nil)
 			if err != nil {
 				return err
 			}
@@ -143,8 +143,13 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 
 // write performs actions with ctx, which in a batch belongs to the first message.
 func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
+	var target executor = tx
+	if s.has(droppedContext) && !s.has(repository) {
+		target = s.Inbox.DB()
+	}
+
 	for _, msg := range slices.Backward(msgs) {
-		if err := errors.Join(s.insert(ctx, tx, msg.Metadata["effect"]), s.send(msg.Context(), sentTopic, msg)); err != nil {
+		if err := errors.Join(s.insert(s.passed(ctx), target, msg.Metadata["effect"]), s.send(msg.Context(), sentTopic, msg)); err != nil {
 			return err
 		}
 
@@ -156,9 +161,22 @@ func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message
 	return nil
 }
 
+// passed returns the context that the handler passes on in place of ctx.
+func (s *service) passed(ctx context.Context) context.Context {
+	if s.has(droppedContext) {
+		return context.Background()
+	}
+
+	return ctx
+}
+
 func (s *service) send(ctx context.Context, topic string, cause *message.Message) error {
 	if !s.has(publishing) {
 		return nil
+	}
+
+	if !s.has(batchHandler) { // without its context, a message of Batch would belong to the batch's first event
+		ctx = s.passed(ctx)
 	}
 
 	return s.events.Publish(topic, message.NewMessageWithContext(ctx, cause.UUID, []byte(outputOf(cause.UUID))))

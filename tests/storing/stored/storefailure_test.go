@@ -21,6 +21,17 @@ import (
 // as much can stop the whole process for seconds, in which the parallel tests lose their leases.
 var huge [257 << 20]byte
 
+// requireRedelivered stores and dispatches one message at a time. Without an ordering key, a message that is stored already
+// leased may overtake a message that is being fetched.
+func (p *process) requireRedelivered(t testing.TB, ids []string) {
+	t.Helper()
+
+	for _, id := range ids {
+		p.store(t, id)
+		p.requireDispatched(t, id)
+	}
+}
+
 func TestStoreFailure(t *testing.T) {
 	t.Parallel()
 
@@ -108,8 +119,7 @@ func TestStoreFailure(t *testing.T) {
 		repair()
 		requireRecorded(t, db, 0)
 
-		p.store(t, ids...)
-		p.requireDispatched(t, ids...)
+		p.requireRedelivered(t, ids)
 		awaitFinished(t, db, ids...)
 	}
 
@@ -142,8 +152,7 @@ func TestStoreFailure(t *testing.T) {
 		refused := deliveries(ids...)
 		p1.broker.send(t, orders, refused...)
 		requireNacked(t, refused...)
-		p2.store(t, ids...)
-		p2.requireDispatched(t, ids...)
+		p2.requireRedelivered(t, ids)
 	}))
 
 	testdb.ForEachDialect(t, "a broker that refuses the subscription is an error, and one that ends by itself ends the messages", pollingOften(func(t *testing.T, db *testdb.DB) {

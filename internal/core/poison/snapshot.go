@@ -1,0 +1,65 @@
+package poison
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// usualMetadata is the number of metadata entries up to which a snapshot needs no allocation.
+const usualMetadata = 16
+
+// snapshot is a message as it was delivered. A middleware that decodes or splits the message may replace its fields.
+// The payload's bytes are shared, as in Message.Copy.
+type snapshot struct {
+	ctx     context.Context
+	uuid    string
+	payload message.Payload
+
+	first [usualMetadata]entry
+	count int     // of the entries in first
+	rest  []entry // the metadata that does not fit into first
+}
+
+type entry struct{ key, value string }
+
+func snapshotOf(msg *message.Message) snapshot {
+	s := snapshot{ctx: msg.Context(), uuid: msg.UUID, payload: msg.Payload}
+
+	for key, value := range msg.Metadata {
+		if s.count < len(s.first) {
+			s.first[s.count] = entry{key, value}
+			s.count++
+		} else {
+			s.rest = append(s.rest, entry{key, value})
+		}
+	}
+
+	return s
+}
+
+// restore makes msg look like a redelivery. It writes only the fields that have changed, because a goroutine of the
+// handler may still be reading the message.
+func (s *snapshot) restore(msg *message.Message) {
+	metadata := make(message.Metadata)
+	for _, e := range slices.Concat(s.first[:s.count], s.rest) {
+		metadata[e.key] = e.value
+	}
+
+	if msg.UUID != s.uuid {
+		msg.UUID = s.uuid
+	}
+
+	if !bytes.Equal(msg.Payload, s.payload) {
+		msg.Payload = s.payload
+	}
+
+	if !maps.Equal(msg.Metadata, metadata) {
+		msg.Metadata = metadata
+	}
+
+	msg.SetContext(s.ctx)
+}
