@@ -85,7 +85,8 @@ func (w *world) account(ctx context.Context) error {
 	case failed != nil:
 		return failed
 	case !areRight(tallies):
-		return fmt.Errorf("not every event has had its effect once and its outputs as promised, and nothing has happened for %s", patience)
+		return fmt.Errorf("not every event has had its effect once and its outputs as promised, and nothing has happened for %s\n%s",
+			patience, w.diagnose(ctx))
 	}
 
 	fmt.Println("Every event has had its effect once.")

@@ -92,8 +92,9 @@ type world struct {
 	journal   *journal // nil without -chaos
 	db        *database
 	streams   []*stream
-	neighbour *serviceProcess // nil without -chaos
-	ends      []func() error  // stop what was started
+	neighbour *serviceProcess   // nil without -chaos
+	processes []*serviceProcess // of all streams, and the neighbour
+	ends      []func() error    // stop what was started
 }
 
 // node is a server, and the wire through which the services reach it, so that it can fail; nil without -chaos.
@@ -256,9 +257,7 @@ func (w *world) start(ctx context.Context) (err error) {
 		}
 
 		for _, process := range processes {
-			w.ends = append(w.ends, process.kill)
-
-			if err := process.start(); err != nil {
+			if err := w.startProcess(process); err != nil {
 				return err
 			}
 		}
@@ -269,6 +268,13 @@ func (w *world) start(ctx context.Context) (err error) {
 	}
 
 	return nil
+}
+
+func (w *world) startProcess(p *serviceProcess) error {
+	w.processes = append(w.processes, p)
+	w.ends = append(w.ends, p.kill)
+
+	return p.start()
 }
 
 // connect starts a server, with a wire that leads to it if that is to fail.

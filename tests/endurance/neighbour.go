@@ -20,9 +20,8 @@ func (w *world) startNeighbour() error {
 	spec.AcksUntil = time.Now().Add(w.duration - 2*resendAfter).Unix() // later outputs would prolong the run by waiting
 
 	w.neighbour = &serviceProcess{log: filepath.Join(w.dir, "neighbour-service.log"), spec: spec}
-	w.ends = append(w.ends, w.neighbour.kill)
 
-	return w.neighbour.start()
+	return w.startProcess(w.neighbour)
 }
 
 // ackUnpublished acks an event after a failed publish, as a PoisonQueue does, so that no redelivery sends its outputs.

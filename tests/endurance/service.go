@@ -224,6 +224,7 @@ type serviceProcess struct {
 	cmd  *exec.Cmd
 
 	memory, goroutines atomic.Int64 // the last that it told
+	reportedAt         atomic.Int64 // the Unix time of that report
 }
 
 // start returns when the service is running, and so has subscribed to its topic.
@@ -273,6 +274,7 @@ func (s *serviceProcess) watch(stdout io.Reader) error {
 	if err == nil {
 		s.memory.Store(memory)
 		s.goroutines.Store(goroutines)
+		s.reportedAt.Store(time.Now().Unix())
 	}
 
 	return err

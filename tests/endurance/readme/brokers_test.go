@@ -35,9 +35,10 @@ type client struct {
 
 // rabbitMQSettings change Watermill's own client.
 type rabbitMQSettings struct {
-	IsQuorum, HasDeliveryLimit, IsWrapped bool
-
+	IsQuorum bool
 	Prefetch int
+
+	DeadLetters string // if set, NoRequeueOnNack sends nacked messages to this topic
 }
 
 // keyed returns a client whose preset subscribers keep each account's order.
@@ -85,10 +86,6 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithOrderingKey(accountOf))
 	case c.Broker == "rabbitmq" && c.IsPreset:
 		return amqp.NewDurableSubscriber(c.URL, topic)
-	case c.RabbitMQ.IsWrapped:
-		subscriber, err := wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
-
-		return struct{ message.Subscriber }{subscriber}, err
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
 	case c.Broker == "kafka" && c.IsPreset:
@@ -149,8 +146,9 @@ func (c client) rabbitMQConfig() wmamqp.Config {
 		config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum"}
 	}
 
-	if c.RabbitMQ.HasDeliveryLimit {
-		config.Queue.Arguments["x-delivery-limit"] = 2147483647
+	if c.RabbitMQ.DeadLetters != "" {
+		config.Consume.NoRequeueOnNack = true
+		config.Queue.Arguments = amqp091.Table{"x-dead-letter-exchange": c.RabbitMQ.DeadLetters}
 	}
 
 	return config

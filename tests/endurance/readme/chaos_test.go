@@ -80,16 +80,10 @@ func TestChaos(t *testing.T) {
 		return
 	}
 
-	for remedy, settings := range map[string]rabbitMQSettings{ // see docs/upgrading.md
-		"a delivery limit": {IsQuorum: true, HasDeliveryLimit: true},
-		"a wrapper":        {IsQuorum: true, Prefetch: 5, IsWrapped: true},
-	} {
-		t.Run("rabbitmq/watermill in a restart with a quorum queue and "+remedy, func(t *testing.T) {
+	for name, run := range onRabbitMQ {
+		t.Run("rabbitmq/watermill "+name, func(t *testing.T) {
 			t.Parallel()
-
-			f := newFleet(t, "rabbitmq", false)
-			f.spec.Client.RabbitMQ = settings
-			restart(f)
+			run(newFleet(t, "rabbitmq", false))
 		})
 	}
 
@@ -113,12 +107,33 @@ func TestChaos(t *testing.T) {
 			t.Run(broker+"/"+name, func(t *testing.T) {
 				t.Parallel()
 
-				runChaos(newFleet(t, broker, isPreset), injectFaults)
+				f := newFleet(t, broker, isPreset)
+				f.spec.DropsContext = isPreset == (broker == "kafka") // each broker runs with and without the option
+				runChaos(f, injectFaults)
 			})
 
 			t.Run(broker+"/"+name+" in a clean deployment", func(t *testing.T) {
 				t.Parallel()
 				deployCleanly(newFleet(t, broker, isPreset))
+			})
+
+			t.Run(broker+"/"+name+" with a producer's duplicates", func(t *testing.T) {
+				t.Parallel()
+				receiveDuplicates(newFleet(t, broker, isPreset))
+			})
+		}
+
+		if broker == "kafka" { // an entry and its duplicate share a partition, and so an instance
+			continue
+		}
+
+		for _, mode := range []string{inBatches, underAddHandler} {
+			t.Run(broker+"/preset with a producer's duplicates "+mode, func(t *testing.T) {
+				t.Parallel()
+
+				f := newFleet(t, broker, true)
+				f.spec.Ledger.Mode = mode
+				receiveDuplicates(f)
 			})
 		}
 	}
@@ -200,7 +215,7 @@ const (
 	burst      = 3 * poolSize
 )
 
-var kinds = append(slices.Repeat([]string{healthy, quits, healthy, logs, flaky}, 8), nacks, refuses, declined, panics, cancels)
+var kinds = append(slices.Repeat([]string{healthy, quits, healthy, logs, flaky}, 8), nacks, refuses, declined, panics, cancels, drops, drops, drops)
 
 func startProducer(f *fleet) *producer {
 	ctx, cancel := context.WithCancel(f.t.Context())

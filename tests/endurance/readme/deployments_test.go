@@ -7,13 +7,14 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// deployCleanly replaces an instance whose handlers are running, and allows no copy of an output. A cancellation during a
-// publish may double an output, so the old instance finishes no entry before its shutdown, and the fleet has no other fault.
+// deployCleanly replaces an instance whose handlers are running, and allows no copy of an output. The old instance finishes
+// no entry before its shutdown, and the fleet has no other fault.
 func deployCleanly(f *fleet) {
 	const entries = 3 * accounts
 
 	f.spec.Call = 200 * time.Millisecond // lets a redelivery reach the new instance before the commit
 	f.spec.HoldsEntries = true
+	f.spec.Durations = withoutStalls
 	f.start()
 
 	for n := range entries {
@@ -44,18 +45,16 @@ func deployCleanly(f *fleet) {
 	f.awaitOutputs(entries)
 	f.stop()
 	f.judgeOutputs(entries)
-
-	for _, way := range ways {
-		if got, want := len(f.outputs(way)), len(entriesWith(way, entries)); got != want {
-			f.t.Errorf("%s: %d entries have %d outputs, want no copies", way, want, got)
-		}
-	}
+	f.requireNoCopies(entries)
 }
+
+// restartEntries is the number of entries in a restart.
+const restartEntries = accounts + 1
 
 // restart stops the only instance during an entry, which still commits. Its output must precede those of later entries,
 // even if the broker redelivers the entry after them. The other ways to publish are closed in a shutdown.
 func restart(f *fleet) {
-	const entries = accounts + 1
+	const entries = restartEntries
 
 	f.spec.Call = 0
 	f.spec.HoldsEntries = true
@@ -69,7 +68,9 @@ func restart(f *fleet) {
 		}
 	})
 
-	if f.spec.Client.Broker == "rabbitmq" { // the entry returns to its queue during the shutdown
+	// On RabbitMQ, the entry returns to its queue during the shutdown. With NoRequeueOnNack it cannot, and a backlog would be
+	// at risk without the inbox too: watermill-amqp may still deliver the next entry, cancelled, and Retry refuses that entry.
+	if c := f.spec.Client; c.Broker == "rabbitmq" && c.RabbitMQ.DeadLetters == "" {
 		publishBacklog()
 	}
 

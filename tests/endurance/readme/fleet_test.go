@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,6 +31,8 @@ type fleet struct {
 	db   *testdb.DB
 	spec instanceSpec
 	live []*process.Process // the oldest first
+
+	hasQueues bool // an instance has subscribed
 
 	toDatabase, toBroker *wire.Wire // only the instances use them
 
@@ -86,8 +89,24 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	return f
 }
 
+// creatingQueues makes the fleets take turns. RabbitMQ starts one quorum queue at a time, and fails a declaration that has
+// waited for 5 s with "cluster_not_formed".
+var creatingQueues sync.Mutex
+
+func (c client) awaitTurnToCreateQueues() (endTurn func()) {
+	if c.Broker != "rabbitmq" {
+		return func() {}
+	}
+
+	creatingQueues.Lock()
+
+	return creatingQueues.Unlock
+}
+
 func collect(t *testing.T, c client, topic string) (arrived func() []*message.Message) {
 	t.Helper()
+
+	defer c.awaitTurnToCreateQueues()()
 
 	subscriber, err := c.newSubscriber(topic)
 	require.OK(t, err)
@@ -100,11 +119,17 @@ func collect(t *testing.T, c client, topic string) (arrived func() []*message.Me
 func (f *fleet) start() {
 	f.t.Helper()
 
-	f.spec.ClosesRouter = !f.spec.ClosesRouter
+	if !f.hasQueues {
+		defer f.spec.Client.awaitTurnToCreateQueues()()
+	}
+
+	// Router.Close makes watermill-amqp nack the message in flight, which would be a dead letter without the inbox too.
+	f.spec.ClosesRouter = !f.spec.ClosesRouter && f.spec.Client.RabbitMQ.DeadLetters == ""
 	p := process.Start(f.t, instanceVariable, f.spec)
 	require.Equal(f.t, "an instance's first line", require.AwaitWithin(f.t, patience, "an instance", p.Lines), "started")
 
 	f.live = append(f.live, p)
+	f.hasQueues = true
 }
 
 // stop shuts the oldest instance down.

@@ -8,8 +8,10 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/metrics"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -62,18 +64,67 @@ type ledger struct {
 	closed <-chan struct{} // when the router has closed shared
 }
 
-// addLedger adds two handlers with the same publisher. In a shutdown, the idle handler stops first, and the router then
-// closes the publisher under the other handler.
-func addLedger(router *message.Router, ib *inbox.Inbox, h *handlers) {
-	c, prefix := h.spec.Client, h.spec.Prefix
-	broker := &closable{Publisher: must(c.newPublisher()), isSafe: c.IsPreset, closed: make(chan struct{})}
-	l := &ledger{handlers: h, shared: must(ib.Publisher("ledger", refusing{broker, h.spec})), closed: broker.closed}
-	entries := must(c.keyed().newSubscriber(prefix + "entries"))
-	nothing := gochannel.NewGoChannel(gochannel.Config{}, nil)
-
-	router.AddHandler("ledger", prefix+"entries", entries, prefix+"balances", l.shared, l.book)
-	router.AddHandler("idle", "corrections", nothing, prefix+"balances", l.shared, l.book)
+// ledgerSpec has the variants of the ledger.
+type ledgerSpec struct {
+	Mode             string // by default, one transaction for each entry under the middleware
+	IsUnkeyed        bool   // a preset has no ordering key
+	HasMetrics       bool   // Watermill's metrics decorate the subscriber and the router's publisher
+	IsAlone          bool   // no idle handler shares the publisher, and the router does not close it
+	StopsIdleHandler bool   // the idle handler stops at the start
 }
+
+const (
+	inBatches       = "in batches"
+	underAddHandler = "under AddHandler"
+)
+
+// addLedger adds two handlers with the same publisher. In a shutdown, the idle handler stops first, and the router then
+// closes the publisher under the other handler. The caller calls prepare once the router is running.
+func addLedger(router *message.Router, ib *inbox.Inbox, h *handlers) (prepare func()) {
+	c, prefix, spec := h.spec.Client, h.spec.Prefix, h.spec.Ledger
+	broker := &closable{Publisher: must(c.newPublisher()), isSafe: c.IsPreset, closed: make(chan struct{})}
+
+	if spec.IsAlone {
+		broker.Publisher = keptOpen{broker.Publisher}
+	}
+
+	l := &ledger{handlers: h, shared: must(ib.Publisher("ledger", refusing{broker, h.spec})), closed: broker.closed}
+
+	c.isKeyed = !spec.IsUnkeyed
+	entries := must(c.newSubscriber(prefix + "entries"))
+
+	if spec.HasMetrics {
+		builder := metrics.NewPrometheusMetricsBuilder(prometheus.NewRegistry(), "", "")
+		entries = must(builder.DecorateSubscriber(entries))
+		l.shared = must(builder.DecoratePublisher(l.shared))
+	}
+
+	if spec.Mode == underAddHandler {
+		must(ib.AddHandler(router, "ledger", prefix+"entries", entries, prefix+"balances", l.shared, l.book, inbox.WithoutOrder()))
+	} else {
+		router.AddHandler("ledger", prefix+"entries", entries, prefix+"balances", l.shared, l.book)
+	}
+
+	if spec.IsAlone {
+		return func() {}
+	}
+
+	nothing := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	idle := router.AddHandler("idle", "corrections", nothing, prefix+"balances", l.shared, l.book)
+
+	return func() {
+		if spec.StopsIdleHandler {
+			idle.Stop()
+			<-l.closed
+		}
+	}
+}
+
+// keptOpen ignores Close. A router closes a handler's publisher as soon as the subscription has ended, which races with the
+// outputs of an interrupted entry.
+type keptOpen struct{ message.Publisher }
+
+func (keptOpen) Close() error { return nil }
 
 func (l *ledger) book(msg *message.Message) ([]*message.Message, error) {
 	if _, err := l.db.ExecContext(msg.Context(), l.spec.InsertEffect, msg.UUID); err != nil {
@@ -106,7 +157,10 @@ func (l *ledger) book(msg *message.Message) ([]*message.Message, error) {
 // awaitShutdown returns when a shutdown has closed the publisher, and has cancelled the delivery. A preset drains instead.
 func (l *ledger) awaitShutdown(ctx context.Context) {
 	fmt.Println("holding")
-	<-l.closed
+
+	if !l.spec.Ledger.IsAlone {
+		<-l.closed
+	}
 
 	if !l.spec.Client.IsPreset {
 		<-deliveryOf(ctx).cancelled

@@ -2,7 +2,7 @@
 // presets of RabbitMQ, Kafka and NATS. Each instance is a process, and adds only its table to the README's options.
 //
 // No fault may lose or repeat an event's effect, or lose an output. Behind a preset, the outputs of a key must keep their
-// order. A clean deployment must not double an output either.
+// order. Neither a clean deployment nor a producer's duplicate may double an output.
 //
 // `make test_full` runs each fault once. `make chaos` repeats the faults in a random order for its whole duration.
 package readme

@@ -64,12 +64,33 @@ func (f *fleet) judgeOutputs(n int) {
 		}
 
 		// Only the presets promise to deliver a key's entries in order across instances.
-		if late := overtaken(outputs, n); f.spec.Client.IsPreset && len(late) > 0 {
+		isOrdered := f.spec.Client.IsPreset && !f.spec.Ledger.IsUnkeyed
+		if late := overtaken(outputs, n); isOrdered && len(late) > 0 {
 			f.t.Errorf("%s: the outputs of %v are behind a newer output of their account", way, late)
 		}
 	}
 
 	f.t.Logf("%d entries", n)
+}
+
+// requireNoCopies fails the test if an output of the first n entries has arrived twice. It follows judgeOutputs.
+func (f *fleet) requireNoCopies(n int) {
+	f.t.Helper()
+
+	for _, way := range ways {
+		if got, want := len(f.outputs(way)), len(entriesWith(way, n)); got != want {
+			f.t.Errorf("%s: %d entries have %d outputs, want no copies", way, want, got)
+		}
+	}
+}
+
+// requireOrder fails the test if an output of the first n entries has arrived after an output of a later entry.
+func (f *fleet) requireOrder(n int) {
+	f.t.Helper()
+
+	for _, way := range ways {
+		require.Equal(f.t, "late outputs, "+way, overtaken(f.outputs(way), n), nil)
+	}
 }
 
 // overtaken returns those of n entries whose output has arrived after that of their account's next entry. It ignores

@@ -19,6 +19,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -34,6 +35,7 @@ const (
 	refuses  = "refuses"  // does the same, but returns an error
 	quits    = "quits"    // returns nil when its context ends
 	logs     = "logs"     // only logs the error of its statement after that end
+	drops    = "drops"    // writes and publishes without its context, and then is flaky; see DropsContext
 	report   = "report"   // goes to the busy handler, whose receipts the broker may refuse
 	entry    = "entry"    // goes to the ledger
 )
@@ -57,7 +59,7 @@ type instanceSpec struct {
 	Driver       string // lib/pq by default
 	Prefix       string // of the topics
 	InsertEffect string
-	Refusal      string // while this file exists, the topics "reported" and "booked" refuse messages
+	Refusal      string // while this file exists, the topics "reported" and "booked" refuse messages, and add a byte to it
 	Hang         string // while this file exists, the kinds quits and logs wait, and write their ids to it
 	Log          string // the file for the logs of all instances
 
@@ -67,6 +69,10 @@ type instanceSpec struct {
 	HoldsEntries bool // the ledger prints a line for each entry, and finishes it only in the shutdown
 	ClosesRouter bool // otherwise a shutdown cancels the context of Run
 	IsUnfiltered bool // the poison queue lacks FailuresOnly
+	DropsContext bool // the inbox has WithAutoJoin, and the kind drops relies on it
+
+	Ledger    ledgerSpec
+	Durations map[string]time.Duration // replace the library's fixed durations
 }
 
 // serve runs an instance until it is stopped. It prints a line when it has subscribed.
@@ -91,18 +97,32 @@ func serve(spec instanceSpec) error {
 	db.SetMaxIdleConns(poolSize)
 
 	timeout := cmp.Or(spec.Timeout, patience)
-	ib := must(inbox.New(db, inbox.Postgres,
-		inbox.WithTable(spec.Table), inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(timeout+time.Second)))
+	options := []inbox.Option{inbox.WithTable(spec.Table), inbox.WithRetention(30 * 24 * time.Hour), inbox.WithTxTimeout(timeout + time.Second)}
+
+	if spec.DropsContext {
+		options = append(options, inbox.WithAutoJoin())
+	}
+
+	if spec.Ledger.Mode == inBatches {
+		options = append(options, inbox.WithBatching(8))
+	}
+
+	for name, value := range spec.Durations {
+		timing.Set(db, func(d *timing.Durations) { testdb.SetByName(d, name, value) })
+	}
+
+	ib := must(inbox.New(db, inbox.Postgres, options...))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
 	router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(timeout))
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
 	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
-	addLedger(router, ib, h)
+	prepareLedger := addLedger(router, ib, h)
 
 	go func() {
 		<-router.Running()
+		prepareLedger()
 		fmt.Println("started")
 
 		_ = process.UntilStopped()
@@ -115,6 +135,9 @@ func serve(spec instanceSpec) error {
 	}()
 
 	err := router.Run(ctx)
+	if err != nil {
+		slog.Error("the router has failed", "error", err) // a failed test shows the log
+	}
 
 	// Watermill's RabbitMQ client has a data race when it reconnects, for which os.Exit would change the exit code.
 	if err == nil && spec.Client.Broker == "rabbitmq" && !spec.Client.IsPreset {
@@ -140,11 +163,24 @@ var errUnauthorized = errors.New("the topic is not authorized")
 
 func (r refusing) Publish(topic string, messages ...*message.Message) error {
 	mayRefuse := topic == r.spec.Prefix+"reported" || topic == r.spec.Prefix+"booked"
-	if _, err := os.Stat(r.spec.Refusal); err == nil && mayRefuse {
+	if mayRefuse && appendIfExists(r.spec.Refusal, ".") {
 		return errUnauthorized
 	}
 
 	return r.Publisher.Publish(topic, messages...)
+}
+
+// appendIfExists reports whether a file exists, and appends text to it.
+func appendIfExists(path, text string) bool {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+
+	fmt.Fprint(file, text)
+
+	return true
 }
 
 // delivery is what Retry and the inbox hide from a handler.
@@ -174,6 +210,10 @@ type handlers struct {
 
 // record writes an event's effect, and publishes its receipt.
 func (h *handlers) record(msg *message.Message, topic string) error {
+	if h.spec.DropsContext && kindOf(msg.UUID) == drops {
+		msg = msg.Copy()
+	}
+
 	if _, err := h.db.ExecContext(msg.Context(), h.spec.InsertEffect, msg.UUID); err != nil {
 		return err
 	}
@@ -218,7 +258,7 @@ func (h *handlers) charge(msg *message.Message) error {
 	d.calls++
 
 	switch kind := kindOf(msg.UUID); {
-	case kind == declined, kind == flaky && d.calls == 1:
+	case kind == declined, (kind == flaky || kind == drops) && d.calls == 1:
 		return errors.New("the card was declined")
 	case kind == cancels:
 		return context.Canceled
@@ -243,7 +283,7 @@ func (h *handlers) nackOnce(msg *message.Message, result error) error {
 func (h *handlers) chargeQuietly(msg *message.Message) error {
 	ctx := msg.Context()
 
-	for callService(ctx, h.spec.Call) == nil && h.mustHang(msg) {
+	for callService(ctx, h.spec.Call) == nil && appendIfExists(h.spec.Hang, msg.UUID+"\n") {
 		continue
 	}
 
@@ -259,18 +299,6 @@ func (h *handlers) chargeQuietly(msg *message.Message) error {
 	}
 
 	return err
-}
-
-func (h *handlers) mustHang(msg *message.Message) bool {
-	file, err := os.OpenFile(h.spec.Hang, os.O_WRONLY, 0)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-
-	fmt.Fprintln(file, msg.UUID)
-
-	return true
 }
 
 func callService(ctx context.Context, d time.Duration) error {
