@@ -50,7 +50,7 @@ ifneq ($(SERVICES),readme)
 endif
 
 .PHONY: bench_figures
-bench_figures: bench_adoption bench_contention ## Measure all figures of docs/performance.md into tests/bench/*.json; 12 minutes on an otherwise idle machine
+bench_figures: bench_adoption bench_contention ## Measure all figures of docs/performance.md into tests/bench/*.json; 30 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group ordering
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
@@ -58,8 +58,8 @@ bench_figures: bench_adoption bench_contention ## Measure all figures of docs/pe
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
 
 .PHONY: bench_adoption
-bench_adoption: ## Measure only the figures of the README's diff, into tests/bench/adoption.json; 7 minutes
-	@go run ./tests/bench -json tests/bench/adoption.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,connector $(ARGS)
+bench_adoption: ## Measure only the figures of the README's diff, into tests/bench/adoption.json; 25 minutes
+	@go run ./tests/bench -json tests/bench/adoption.json -rtt 1ms -rounds 5 -duration 2s -drivers pgx,mysql -group adoption,connector $(ARGS)
 
 .PHONY: bench_contention
 bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 1 minute

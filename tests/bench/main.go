@@ -15,6 +15,7 @@
 //   - contention: 8 handlers and 2 web clients that lock the same rows, in transactions of 15 statements at 1 ms
 //   - webquery: the microseconds that Inbox.DB adds to an unprepared query outside of a handler
 //   - publishing: handlers that publish, with and without the deletion of published messages
+//   - duplicates: two and four instances that publish, on a backlog with a producer's duplicates
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - coldstart: a new inbox that gets 30,000 messages at once, per second of -duration
 //   - pipeline: store-then-process and River, from arrival to committed effect
@@ -68,6 +69,7 @@ var groups = []benchGroup{
 	{"contention", contention},
 	{"webquery", webQuery},
 	{"publishing", publishing},
+	{"duplicates", duplicates},
 	{"cost", cost},
 	{"coldstart", coldStart},
 	{"pipeline", pipeline},

@@ -42,6 +42,28 @@ func (g *group) adoptions() (byDatabase [][]adoption) {
 	return byDatabase
 }
 
+// headline returns the README's table: the ratios of changes, with a column for each database.
+func (g *group) headline() string {
+	shown := []string{"a transaction of 4 statements", "one GORM Create", "three GORM Creates", "one INSERT without a transaction"}
+
+	table := newGrid()
+	table.corner = "The handler"
+
+	for _, all := range g.adoptions() {
+		for _, a := range all {
+			if slices.Contains(shown, a.handler) {
+				table.set(a.handler, a.database, withRange(a.by[results.After].Ratio))
+			}
+		}
+	}
+
+	return table.String()
+}
+
+func rangeOf(s results.Spread) string { return fmt.Sprintf("%.2f to %.2f", s.Min, s.Max) }
+
+func withRange(s results.Spread) string { return fmt.Sprintf("%.2f (%s)", s.Median, rangeOf(s)) }
+
 // changes returns a table for each database with the cost of the README's diff, and the chart of all variants.
 func (g *group) changes() string {
 	text := g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
@@ -52,6 +74,7 @@ func (g *group) changes() string {
 		set("Rate before", perSecond(before.Rate.Median))
 		set("Rate after", perSecond(after.Rate.Median))
 		set("Ratio", fmt.Sprintf("**%.2f**", after.Ratio.Median))
+		set("Range of the rounds", rangeOf(after.Ratio))
 	})
 
 	chart, err := drawAdoption(g.adoptions())
@@ -65,12 +88,13 @@ func (g *group) changes() string {
 // presets returns a table for each database with the gains of the preset and of batching.
 func (g *group) presets() string {
 	return g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
-		set("Preset, no inbox", short(by[results.Preset].Ratio.Median))
-
-		for _, column := range [][2]string{{"Preset and inbox", results.PresetAfter}, {"With batching", results.PresetBatched}} {
-			c := by[column[1]]
-			set(column[0], fmt.Sprintf("%s (%.2f)", short(c.Ratio.Median), c.BaselineRatio.Median))
+		gain := func(s results.Spread) string {
+			return fmt.Sprintf("%s (%s to %s)", short(s.Median), short(s.Min), short(s.Max))
 		}
+
+		set("Preset, no inbox", gain(by[results.Preset].Ratio))
+		set("Preset and inbox", gain(by[results.PresetAfter].Ratio))
+		set("With batching", gain(by[results.PresetBatched].Ratio))
 	})
 }
 
@@ -81,10 +105,10 @@ func (g *group) rivals() string {
 
 		set("Round trips: no inbox, hand-written, connector",
 			fmt.Sprintf("%.0f, %.0f, %.0f", by[results.Before].RoundTrips, byHand.RoundTrips, pipelined.RoundTrips))
-		set("Hand-written", fmt.Sprintf("%.2f", byHand.Ratio.Median))
-		set("Connector", fmt.Sprintf("**%.2f**", pipelined.Ratio.Median))
-		set("With a preset: hand-written", fmt.Sprintf("%.2f", by[results.PresetByHand].BaselineRatio.Median))
-		set("With a preset: connector", fmt.Sprintf("%.2f", by[results.PresetPipelined].BaselineRatio.Median))
+		set("Hand-written", withRange(byHand.Ratio))
+		set("Connector", withRange(pipelined.Ratio))
+		set("With a preset: hand-written", withRange(by[results.PresetByHand].BaselineRatio))
+		set("With a preset: connector", withRange(by[results.PresetPipelined].BaselineRatio))
 	}) + g.source()
 }
 

@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md from the JSON files in tests/bench.
+// Report makes the tables and charts of docs/performance.md and the README from the JSON files in tests/bench.
 //
 //	go run ./bench/report
 package main
@@ -41,14 +41,24 @@ func publish(root string) (map[string][]byte, error) {
 		return nil, err
 	}
 
-	path := filepath.Join(root, "docs", "performance.md")
+	files := make(map[string][]byte)
 
-	page, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
+	for _, path := range []string{filepath.Join(root, "docs", "performance.md"), filepath.Join(root, "README.md")} {
+		if err := fillPage(files, path, measured); err != nil {
+			return nil, err
+		}
 	}
 
-	files := make(map[string][]byte)
+	return files, nil
+}
+
+// fillPage adds a page with its generated parts to files, and the page's charts beside it.
+func fillPage(files map[string][]byte, path string, measured map[string]group) error {
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+
 	page = section.ReplaceAllFunc(page, func(old []byte) []byte {
 		parts := section.FindSubmatch(old)
 		g := measured[string(parts[3])]
@@ -62,7 +72,7 @@ func publish(root string) (map[string][]byte, error) {
 			err = g.err
 
 			for name, chart := range g.charts {
-				files[filepath.Join(root, "docs", name)] = chart
+				files[filepath.Join(filepath.Dir(path), name)] = chart
 			}
 
 			return fmt.Appendf(nil, "%s\n%s\n%s", parts[1], text, parts[4])
@@ -72,7 +82,7 @@ func publish(root string) (map[string][]byte, error) {
 	})
 	files[path] = page
 
-	return files, err
+	return err
 }
 
 // readGroups returns the results by group. A file holds the results of one machine, so a group that is measured alone has its own file.

@@ -28,6 +28,7 @@ var views = map[string]func(g *group) string{
 	"ratios":   func(g *group) string { return g.table() + g.source() },
 	"speedups": func(g *group) string { return g.speedups() + g.source() },
 	"requests": func(g *group) string { return g.requests() + g.source() },
+	"headline": (*group).headline,
 	"changes":  (*group).changes,
 	"rivals":   (*group).rivals,
 	"presets":  (*group).presets,
@@ -128,7 +129,7 @@ func (g *group) requests() string {
 
 		table.set(c.Title, "Rate before", perSecond(before.Rate.Median))
 		table.set(c.Title, "Ratio", fmt.Sprintf("**%.2f**", after.Ratio.Median))
-		table.set(c.Title, "Range of the rounds", fmt.Sprintf("%.2f to %.2f", after.Ratio.Min, after.Ratio.Max))
+		table.set(c.Title, "Range of the rounds", rangeOf(after.Ratio))
 		table.set(c.Title, "Failed requests before", fmt.Sprintf("%d of %d", before.FailedRequests, before.Requests))
 		table.set(c.Title, "Failed requests after", fmt.Sprintf("%d of %d", after.FailedRequests, after.Requests))
 	}
