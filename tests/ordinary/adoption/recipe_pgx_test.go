@@ -3,6 +3,7 @@ package adoption_test
 import (
 	"context"
 	"database/sql"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,7 +29,8 @@ func newInboxOnPgx(pool *pgxpool.Pool) (*inbox.Inbox, *Charges, error) {
 	db.SetMaxIdleConns(0)
 	db.SetMaxOpenConns(int(pool.Config().MaxConns))
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements())
+	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second),
+		inbox.WithoutPreparedStatements())
 	if err != nil {
 		return nil, nil, err
 	}

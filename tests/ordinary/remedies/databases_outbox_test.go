@@ -27,7 +27,7 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "adding the trigger",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Add a trigger to the table."},
 		engines: postgres,
 		run: func(t *testing.T, s *shop) string {

@@ -20,7 +20,7 @@ func TestTheOrderOfLocksAndReads(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "locking first beside a web request",
 		page:    "docs/data-layers.md",
-		quotes:  []string{"a read before any row lock can move the handler", "So lock first."},
+		quotes:  []string{"A handler that reads first can move", "lock before you read."},
 		engines: []testdb.Engine{testdb.MySQL},
 		run: func(_ *testing.T, s *shop) string {
 			b := newBank(s)

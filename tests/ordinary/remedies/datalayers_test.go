@@ -108,7 +108,7 @@ func TestDataLayers(t *testing.T) {
 		name: "a time limit for a slow handler",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"set `WithTxTimeout` above your slowest handler's time",
+			"set `WithTxTimeout` to three times your slowest handler's time",
 			"the inbox sets one: a minute, or longer than `WithTxTimeout`.",
 		},
 		run:     layersSlowHandler,
@@ -117,7 +117,7 @@ func TestDataLayers(t *testing.T) {
 	}, {
 		name:    "a time limit for a deadlock with a mutex",
 		page:    "docs/data-layers.md",
-		quotes:  []string{"`WithTxTimeout` ends it with a rollback, which fails the attempt."},
+		quotes:  []string{"The option ends the deadlock with a rollback, which fails the attempt."},
 		engines: testdb.Servers,
 		run:     layersMutexDeadlock,
 		want:    "balances [10 10], 1 poisoned",

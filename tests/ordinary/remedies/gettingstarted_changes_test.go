@@ -24,7 +24,7 @@ func TestGettingStartedChanges(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:   "locking the parent row at REPEATABLE READ",
-		page:   "docs/getting-started.md",
+		page:   "docs/rare-cases.md",
 		quotes: []string{"UPDATE orders SET version = version + 1"},
 		run: func(t *testing.T, s *shop) string {
 			if s.db.Engine == testdb.SQLite { // has only one level
@@ -39,7 +39,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		want: "2 of the first 2 complete",
 	}, {
 		name:    "locking the parent row",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"update the parent row in each handler's first statement"},
 		run:     func(t *testing.T, s *shop) string { return guideWriteSkew(t, s) },
 		problem: "0 of the first 2 complete",
@@ -84,35 +84,35 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    "correct: true",
 	}, {
 		name:    "clearing a cache after the commit",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Clear it again in `AfterCommit`."},
 		run:     guideCache,
 		problem: "8 stale",
 		want:    "0 stale",
 	}, {
 		name:    "replacing a mutex",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Make every writer lock the row with an `UPDATE` instead."},
 		run:     guideMutex,
 		problem: "lost updates: true",
 		want:    "lost updates: false",
 	}, {
 		name:    "continuing in a second handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Publish a message and return. Continue in a handler of the answer."},
 		run:     guideAnswer,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    "16 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "giving a delayed copy a new id",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Send `msg.CopyWithContext()`, with its `UUID` set to `watermill.NewUUID()`."},
 		run:     guideDelayedCopy,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "publishing an optional message",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Publish an optional message."},
 		run:     publishOptionalOutput,
 		problem: allOnce + ", 8 waiting",
@@ -126,14 +126,14 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    allOnce + ", waits in a transaction: false",
 	}, {
 		name:    "forgetting before a replay",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"First forget the events."},
 		run:     guideReplay,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "excluding a broadcast handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Exclude the handler."},
 		run:     guideBroadcast,
 		problem: "the second instance saw 0",

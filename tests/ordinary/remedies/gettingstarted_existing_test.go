@@ -29,21 +29,21 @@ func TestGettingStartedOnAnExistingService(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "PlainOnly for a slow handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/store-then-process.md",
 		quotes:  []string{"wrap `Retry`, `ib.Middleware` and `Timeout` in `inbox.PlainOnly`"},
 		run:     slowMove{withoutPlainOnly: true}.run,
 		problem: "1 effects, 0 repeated, 1 poisoned, 1 invoices, waits in a transaction: true",
 		want:    moved,
 	}, {
 		name:    "InTx for a slow handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/store-then-process.md",
 		quotes:  []string{"Put the handler's writes and messages into one `inbox.InTx` after the call"},
 		run:     slowMove{withoutInTx: true}.run,
 		problem: "1 effects, 1 repeated, 1 poisoned, 2 invoices, waits in a transaction: false",
 		want:    moved,
 	}, {
 		name:    "poison copies of a slow handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/store-then-process.md",
 		quotes:  []string{"Pass `WithPoisonQueue(events, \"poison\")` to `ib.Subscriber`"},
 		run:     slowMove{withoutPoisonQueue: true}.run,
 		problem: "1 effects, 0 repeated, 0 poisoned, 1 invoices, waits in a transaction: false",

@@ -55,7 +55,7 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		want:    "poisoned: false",
 	}, {
 		name: "beginning a transaction after the inbox",
-		page: "docs/getting-started.md",
+		page: "docs/rare-cases.md",
 		quotes: []string{
 			"Add such a middleware after `ib.Middleware`, and begin its transaction on `ib.DB()`.",
 			"It must restore the message's context when it returns",

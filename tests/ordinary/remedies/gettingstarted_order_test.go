@@ -21,7 +21,7 @@ func TestGettingStartedOrderUnderALock(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "publishing to an outbox",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Publish to an outbox table in the lock's transaction."},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // the recipe names watermill-sql's databases
 		run: func(t *testing.T, s *shop) string {
@@ -31,7 +31,7 @@ func TestGettingStartedOrderUnderALock(t *testing.T) {
 		want:    "[1 2]",
 	}, {
 		name:   "comparing versions",
-		page:   "docs/getting-started.md",
+		page:   "docs/rare-cases.md",
 		quotes: []string{"send the row's version, and let receivers ignore older versions."},
 		run: func(t *testing.T, s *shop) string {
 			current := 0

@@ -32,7 +32,7 @@ func TestGettingStartedUnfinishedHandlers(t *testing.T) {
 		want:    "map[0 paid:1 1 declined:1], 0 poisoned",
 	}, {
 		name:    "keeping a write despite a nack",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Write what must survive the nack with the context `inbox.WithoutTx(ctx)`; SQLite cannot do that."},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     guideNack,
@@ -40,7 +40,7 @@ func TestGettingStartedUnfinishedHandlers(t *testing.T) {
 		want:    "16 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "passing a value on in the context",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Pass the value on with `msg.SetContext`."},
 		run:     guideValueForTheNextAttempt,
 		problem: "0 effects, 0 repeated, 8 poisoned",

@@ -28,7 +28,7 @@ func TestOtherModes(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "moving handlers that share a consumer",
 		page:    "docs/dead-letters.md",
-		quotes:  []string{"keep their own names and declare the former identity"},
+		quotes:  []string{"register each under its own name, and declare the former identity"},
 		run:     moveHandlersOfOneConsumer,
 		problem: "2 effects, 2 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
@@ -41,14 +41,14 @@ func TestOtherModes(t *testing.T) {
 		want:    "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "beginning a transaction under AddHandler",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"wrap the handler's function in that middleware instead of adding it to the router"},
 		run:     beginUnderAddHandler,
 		problem: "once: false",
 		want:    "once: true",
 	}, {
 		name:    "asking for SERIALIZABLE in a middleware",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"For a SERIALIZABLE transaction, also pass `WithConsumerTxOptions`"},
 		run:     beginSerializable,
 		problem: "0 effects, 0 repeated, 8 poisoned",

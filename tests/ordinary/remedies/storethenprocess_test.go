@@ -26,7 +26,7 @@ func TestStoreThenProcess(t *testing.T) {
 		name: "paying once beside a plain handler",
 		page: "docs/store-then-process.md",
 		quotes: []string{
-			"Skip the router's middlewares for a slow handler",
+			"Otherwise they take the handler's failures",
 			"still charges each customer once",
 			"Send it `inbox.KeyOf(event)`",
 			"Each call needs its own name",
@@ -117,7 +117,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "skipping a stored event",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"`RecordErrors` lets it save the error"},
+		quotes: []string{"so that the inbox can save its errors"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 			s.addSlowHandler(s.callThenWrite(func(msg *message.Message) error {

@@ -18,7 +18,7 @@ func TestTenants(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "setting the tenant in the transaction",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Set the tenant in the transaction"},
 		engines: []testdb.Engine{testdb.PGX},
 		run:     tenantInHook,

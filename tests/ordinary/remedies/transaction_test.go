@@ -24,7 +24,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "replacing watermill-sql's transaction",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"Run the handler's statements on `ib.DB()` instead of that transaction."},
 		engines: []testdb.Engine{testdb.MySQL, testdb.PQ},
 		run:     chargeBehindWatermillSQL,

@@ -18,17 +18,16 @@ import (
 // mainPages are the pages on which each row of a table needs a case in tests/ordinary/remedies.
 var mainPages = []string{
 	"README.md", "docs/getting-started.md", "docs/data-layers.md", "docs/outputs.md", "docs/dead-letters.md",
-	"docs/store-then-process.md", "docs/order.md", "docs/rules.md",
+	"docs/store-then-process.md", "docs/order.md", "docs/rules.md", "docs/rare-cases.md",
 }
 
 // referenceTables are the headers of the tables on those pages that give no advice.
 var referenceTables = []string{
 	"| Guarantee | Meaning |",
-	"| Module | Adds |",
 	"| Page | Topic |",
+	"| The handler | PostgreSQL, 1 ms | MariaDB, 1 ms |",
 	"| The handler's message | Its context is cancelled |",
 	"| The publisher's failure | The event is |",
-	"| The subscriber is | The messages go out from | Reason |", // tests/ordinary/poisonqueue runs its rows
 	// _examples/datalayers, tests/stacks and tests/once/joining run these libraries.
 	"| Library | The pool for `inbox.New` | Set-up |",
 	"| On `ib.DB()` | Way round |",

@@ -1,0 +1,161 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// slowCall is how long the slow handlers of this file take.
+const slowCall = 600 * time.Millisecond
+
+func TestSlowHandlersAndTimeouts(t *testing.T) {
+	t.Parallel()
+
+	servers := []testdb.Engine{testdb.PQ, testdb.MySQL}
+
+	follow(t, []remedy{{
+		name:    "WithTxTimeout above a handler that outlasts Timeout",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"a handler that ignores the context still succeeds", "above `Timeout`, and above your slowest handler's time"},
+		engines: servers,
+		run:     outlastTimeout,
+		problem: "0 effects, 0 repeated, 1 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "raising both limits under AddHandler",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"so under `AddHandler`, raise both."},
+		engines: servers,
+		run:     outlastTxTimeoutUnderAddHandler,
+		problem: "0 effects, 0 repeated, 1 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "a second pool for slow statements",
+		page:    "docs/databases.md",
+		quotes:  []string{"Run such statements on a second pool without that setting."},
+		engines: []testdb.Engine{testdb.MySQL},
+		run:     outlastReadTimeout,
+		problem: "committed, with an error: true",
+		want:    "committed, with an error: false",
+	}, {
+		name:    "Subscriber beside web requests on SQLite",
+		page:    "docs/databases.md",
+		quotes:  []string{"Move handlers that call other services to `Subscriber`"},
+		engines: []testdb.Engine{testdb.SQLite},
+		run:     func(t *testing.T, s *shop) string { return sqliteRemedy{subscriber: s.follows}.run(t, s) },
+		problem: "the request is locked out",
+		want:    "the request has written",
+	}, {
+		name:    "one connection on SQLite",
+		page:    "docs/databases.md",
+		quotes:  []string{"limit the pool to one connection, for which all requests then wait."},
+		engines: []testdb.Engine{testdb.SQLite},
+		run:     sqliteRemedy{oneConnection: true}.run,
+		want:    "the request has written",
+	}})
+}
+
+// openForASlowCall gives a careless service a limit below the call's time.
+func (s *shop) openForASlowCall() {
+	if s.follows {
+		s.open()
+	} else {
+		s.open(inbox.WithTxTimeout(slowCall / 2))
+	}
+}
+
+// chargeSlowly ignores the end of its context.
+func (s *shop) chargeSlowly(msg *message.Message) error {
+	<-time.After(slowCall)
+
+	return s.write(context.WithoutCancel(msg.Context()), string(msg.Payload))
+}
+
+func outlastTimeout(_ *testing.T, s *shop) string {
+	s.openForASlowCall()
+	s.middlewares[3] = middleware.Timeout(slowCall / 4)
+	s.start(s.chargeSlowly)
+	s.deliver(newOrder(0))
+
+	return s.summary()
+}
+
+func outlastTxTimeoutUnderAddHandler(t *testing.T, s *shop) string {
+	s.openForASlowCall()
+	s.startRetried(s.chargeSlowly, inbox.WithHandlerTimeout(require.Patience), inbox.WithMaxAttempts(2))
+	s.deliver(newOrder(0))
+	require.Eventually(t, "the event's end", func() bool { return len(s.db.Effects(t))+s.broker.distinct("poison") > 0 })
+
+	return s.summary()
+}
+
+func outlastReadTimeout(t *testing.T, s *shop) string {
+	pool := s.db
+	if !s.follows {
+		pool = testdb.Reopen(t, s.db.Engine, s.db.DSN+"&readTimeout=1s", s.db.Schema)
+	}
+
+	_, err := pool.ExecContext(t.Context(), "INSERT INTO "+s.db.Table("effects")+" (event) SELECT CONCAT('report ', SLEEP(2))")
+	require.Eventually(t, "the commit", func() bool { return s.db.Effects(t)["report 0"] == 1 })
+
+	return fmt.Sprint("committed, with an error: ", err != nil)
+}
+
+// sqliteRemedy sends a web request while a handler waits for another service.
+type sqliteRemedy struct{ subscriber, oneConnection bool }
+
+func (r sqliteRemedy) run(t *testing.T, s *shop) string {
+	if !r.subscriber { // beside Subscriber, the request can meet the inbox's own short writes
+		s.pool = testdb.Reopen(t, s.db.Engine, strings.Replace(s.db.DSN, "busy_timeout(10000)", "busy_timeout(50)", 1), s.db.Schema)
+	}
+
+	if r.oneConnection {
+		s.pool.SetMaxOpenConns(1)
+	}
+
+	s.open()
+
+	var source message.Subscriber = s.source
+
+	if r.subscriber {
+		stored, err := s.ib.Subscriber("billing", s.source)
+		require.OK(t, err)
+
+		source = stored
+		s.middlewares = []message.HandlerMiddleware{inbox.RecordErrors}
+	}
+
+	answer := make(chan error, 1)
+
+	s.router.AddConsumerHandler("billing", "orders", source, func(msg *message.Message) error {
+		go func() { answer <- s.write(t.Context(), "request") }()
+
+		<-time.After(slowCall)
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	err := require.Await(t, "the request's end", answer)
+	if err != nil {
+		require.ErrorNames(t, err, "database is locked")
+
+		return "the request is locked out"
+	}
+
+	s.db.AwaitOnce(t, "0", "request")
+
+	return "the request has written"
+}
