@@ -278,16 +278,26 @@ func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
 
 		r := newRoute(t, "nats", address(t, "nats"))
 		r.publish("m-0")
-		require.OK(t, r.takeUnacked(t, 1, time.Second)[0].NakWithDelay(time.Hour))
+		require.OK(t, r.takeUnacked(t, 1, time.Minute)[0].NakWithDelay(time.Hour, natsgo.AckWait(require.Patience)))
+
+		// A short AckWait shortens the subscriber's wait. Set before the server has the nak, it could redeliver m-0.
+		config := r.consumer(t).Config
+		config.AckWait = time.Second
+		_, err := r.jetStream(t).UpdateConsumer(r.topic, &config)
+		require.OK(t, err)
+
 		r.publish("m-1")
 
 		logs := watermill.NewCaptureLogger()
 		_, messages := r.subscribeInOrder(t, natsConfig(r.addr), nats.WithLogger(logs))
 		requireInOrder(t, messages, []string{"m-1"})
 
-		require.Equal(t, "logs the lost order", slices.ContainsFunc(logs.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
-			return strings.Contains(m.Msg, "not redelivered in time")
-		}), true)
+		// The subscriber releases the message before it logs.
+		require.Eventually(t, "logs the lost order", func() bool {
+			return slices.ContainsFunc(logs.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
+				return strings.Contains(m.Msg, "not redelivered in time")
+			})
+		})
 	})
 
 	// Each member would wait for the other's messages, for longer than the test does.
