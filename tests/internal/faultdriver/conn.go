@@ -95,9 +95,7 @@ func (c *conn) Close() error {
 	case c.dropped:
 		return nil
 	case c.IsValid() && !c.altered && c.ResetSession(context.Background()) == nil: // pgx shows a closed connection only there
-		c.connector.keep(c.inner)
-
-		return nil
+		return c.connector.keepOrClose(c.inner)
 	default:
 		return c.inner.Close()
 	}

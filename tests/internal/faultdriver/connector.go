@@ -60,6 +60,7 @@ type Connector struct {
 	passed []string
 	fired  []string
 	idle   []contextConn
+	closed bool // by CloseIdle
 }
 
 // Wrap returns a connector to the database dsn, for a driver that is registered with database/sql. It has no faults.
@@ -180,14 +181,20 @@ func (c *Connector) open(ctx context.Context) (contextConn, error) {
 	return whole, nil
 }
 
-func (c *Connector) keep(inner contextConn) {
+func (c *Connector) keepOrClose(inner contextConn) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	if c.closed {
+		return inner.Close()
+	}
+
 	c.idle = append(c.idle, inner)
+
+	return nil
 }
 
-// CloseIdle closes idle connections that were kept open.
+// CloseIdle closes idle connections that were kept open. A connection that is still in use is closed when it returns.
 func (c *Connector) CloseIdle() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,6 +205,7 @@ func (c *Connector) CloseIdle() error {
 	}
 
 	c.idle = nil
+	c.closed = true
 
 	return errors.Join(errs...)
 }

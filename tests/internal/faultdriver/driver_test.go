@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -115,4 +116,26 @@ func TestConnectionThatTheDriverHasClosedIsNotReused(t *testing.T) {
 	second, err := connector.Connect(t.Context())
 	require.OK(t, err)
 	require.OK(t, errors.Join(second.(driver.Pinger).Ping(t.Context()), second.Close()))
+}
+
+// The Close of a pool does not wait for the connections that are in use.
+func TestConnectionThatReturnsAfterCloseIdleIsClosed(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
+	require.OK(t, err)
+
+	pool := sql.OpenDB(connector)
+	late, err := pool.Conn(t.Context())
+	require.OK(t, err)
+
+	var pid string
+
+	require.OK(t, late.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
+	require.OK(t, errors.Join(pool.Close(), connector.CloseIdle(), late.Close()))
+	require.Eventually(t, "the server's session has ended", func() bool {
+		return db.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE pid = "+pid) == 0
+	})
+	runtime.KeepAlive(connector) // otherwise the garbage collector could close the socket
 }
