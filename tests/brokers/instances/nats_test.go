@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
@@ -60,7 +61,7 @@ var sharingCases = []struct {
 	{name: "one instance is slow", run: func(g *natsGroup) {
 		sick := g.start(slow)
 		g.start(quick)
-		g.publish("good", 1500)
+		g.publishAtOnce(1500) // the slow instance rightly takes 8 events for each second of publishing
 		g.awaitAllBut(0)
 		requireAtMost(g.t, "events of the slow instance", int(sick.handled.Load()), 400)
 	}},
@@ -243,6 +244,21 @@ func (g *natsGroup) awaitFill() {
 
 		return info.NumPending == 0 || info.NumAckPending == info.Config.MaxAckPending
 	})
+}
+
+// publishAtOnce publishes good events without a round trip for each, which would take a minute on a busy machine.
+func (g *natsGroup) publishAtOnce(count int) {
+	g.t.Helper()
+
+	for range count {
+		g.published++
+		msg := natsgo.NewMsg(g.topic)
+		msg.Header.Set(wmnats.WatermillUUIDHdr, "good"+strconv.Itoa(g.published))
+		_, err := g.js.PublishMsgAsync(msg)
+		require.OK(g.t, err)
+	}
+
+	require.Await(g.t, "the server's acks", g.js.PublishAsyncComplete())
 }
 
 // publishDuringProbe publishes an event as soon as an instance returns a message, and waits for the delivery of both.
