@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -66,7 +67,6 @@ func TestEventWhoseAckWasLostIsNotHandledAgain(t *testing.T) {
 func (f *fixture) loseAckAfter(t *testing.T, handled int) (event string) {
 	t.Helper()
 
-	handled += f.processed()
 	committed := make(chan string)
 	closed := make(chan struct{})
 	done := make(chan struct{})
@@ -76,11 +76,24 @@ func (f *fixture) loseAckAfter(t *testing.T, handled int) (event string) {
 		t.Fatal(err)
 	}
 
+	var (
+		calls   atomic.Int64
+		unacked sync.Map // events, marked before their commit so that a concurrent redelivery cannot ack them either
+	)
+
 	c := f.consumer()
+	handle := c.handle
+	c.handle = func(msg *message.Message) ([]*message.Message, error) {
+		if calls.Add(1) > int64(handled) {
+			unacked.Store(string(msg.Payload), true)
+		}
+
+		return handle(msg)
+	}
 	c.around = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {
 			outputs, err := h(msg)
-			if err != nil || f.processed() <= handled {
+			if _, marked := unacked.Load(string(msg.Payload)); err != nil || !marked {
 				return outputs, err
 			}
 
@@ -89,7 +102,7 @@ func (f *fixture) loseAckAfter(t *testing.T, handled int) (event string) {
 			case <-closed:
 			}
 
-			<-closed // all other messages in flight wait too
+			<-closed // all later events in flight wait too
 
 			return outputs, err
 		}
