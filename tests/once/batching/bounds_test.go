@@ -110,6 +110,14 @@ func TestBatchesThatHangInTheirCommit(t *testing.T) {
 			})
 		}
 
+		// A slow batch is split. An event that still waits would then share its batch, and its hang, with the next message.
+		require.Eventually(t, "every handler has run", func() bool {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+
+			return len(s.runs) == len(ids)
+		})
+
 		quick := make(chan result, 1)
 		go func() { quick <- s.deliver(delivery("quick")) }()
 
