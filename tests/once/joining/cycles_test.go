@@ -45,7 +45,7 @@ func newWatchedService(t *testing.T, db *testdb.DB, size int, resume time.Durati
 		db = testdb.Reopen(t, db.Engine, db.DSN+"&idle_in_transaction_session_timeout=600000", db.Schema)
 	}
 
-	db.SetTiming(t, func(d *timing.Durations) { d.Idle, d.Resume = 2*idleLimit, resume })
+	db.SetTiming(t, func(d *timing.Durations) { d.Idle, d.Resume = idleLimit, resume })
 
 	return newCounterService(t, db, size, opts...)
 }
@@ -196,7 +196,7 @@ func TestSlowHandlerWithAQueue(t *testing.T) {
 	t.Parallel()
 
 	// The slow part of the handlers takes longer than the inbox needs to suspect a deadlock.
-	const slow = 5 * idleLimit / 2
+	const slow = 5 * idleLimit / 4
 
 	testdb.ForEach(t, testdb.Servers, "runs once if only its duplicate waits", func(t *testing.T, db *testdb.DB) {
 		s, calls := newWatchedService(t, db, 5, time.Minute), new(atomic.Int32)

@@ -83,7 +83,7 @@ func TestFullPool(t *testing.T) {
 
 			background.Go(func() { _ = s.Inbox.Run(t.Context()) })
 			require.Eventually(t, "the upkeep waits", func() bool { return s.Stats().WaitCount > waits })
-			time.Sleep(5 * idleLimit / 2) // longer than the inbox needs to suspect a deadlock
+			time.Sleep(5 * idleLimit / 4) // longer than the inbox needs to suspect a deadlock
 
 			return s.raise(ctx)
 		}))
@@ -98,7 +98,7 @@ func TestFullPool(t *testing.T) {
 		release, waits := s.holdConnections(t, 1), s.Stats().WaitCount
 
 		go func() {
-			handled <- s.handle(t, func(context.Context) error { return cmp.Or(callSlowService(), callSlowService()) })
+			handled <- s.handle(t, func(context.Context) error { return callSlowService() })
 		}()
 
 		require.Eventually(t, "the handler waits", func() bool { return s.Stats().WaitCount > waits })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -18,8 +19,9 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// idleLimit stands for the minute after which PostgreSQL ends an idle transaction.
-const idleLimit = time.Second
+// idleLimit stands for the minute after which PostgreSQL ends an idle transaction. A pause of the test's process stops
+// the pings, so the limit must outlast a pause of a second.
+const idleLimit = 2 * time.Second
 
 func newImpatientService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
@@ -43,12 +45,12 @@ func withIdleLimit(t *testing.T, db *testdb.DB) *testdb.DB {
 		return db
 	}
 
-	limit := "&wait_timeout=1"
+	limit := "wait_timeout"
 	if db.Int(t, "SELECT version() LIKE '%MariaDB%'") == 1 {
-		limit = "&idle_transaction_timeout=1"
+		limit = "idle_transaction_timeout"
 	}
 
-	return testdb.Reopen(t, db.Engine, db.DSN+limit, db.Schema)
+	return testdb.Reopen(t, db.Engine, fmt.Sprintf("%s&%s=%.0f", db.DSN, limit, idleLimit.Seconds()), db.Schema)
 }
 
 func TestSlowHandler(t *testing.T) {
