@@ -95,6 +95,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"1ce91aa5", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"bc254525", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"3dd8dcfb", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
+		{"1018eaa7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 	} {
 		testdb.ForEach(t, c.engines, c.commit+c.newFlags, func(t *testing.T, db *testdb.DB) {
 			ids := eventIDs()
@@ -203,7 +204,7 @@ func TestChangedKeys(t *testing.T) {
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 
-	for _, commit := range []string{"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb"} {
+	for _, commit := range []string{"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7"} {
 		rollingDeployFrom(t, commit)
 	}
 }

@@ -36,7 +36,8 @@ func TestMain(m *testing.M) {
 	defer os.RemoveAll(buildDir)
 
 	for _, commit := range []string{
-		"ba85ce9", "035669b", "97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", current,
+		"ba85ce9", "035669b", "97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb",
+		"1018eaa7", current,
 	} {
 		binaries[commit] = sync.OnceValues(func() (string, error) { return buildService(commit) })
 	}
