@@ -29,6 +29,7 @@ type client struct {
 	Broker, URL string
 	IsPreset    bool // otherwise it is Watermill's own client
 	RabbitMQ    rabbitMQSettings
+	AckWait     time.Duration // replaces ackWait
 
 	isKeyed bool
 }
@@ -104,7 +105,7 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 		return nats.NewDurableSubscriber(c.URL, topic, patientNATS)
 	default:
 		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
-			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: ackWait,
+			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: cmp.Or(c.AckWait, ackWait),
 			JetStream: wmnats.JetStreamConfig{DurablePrefix: topic, SubscribeOptions: []natsgo.SubOpt{natsgo.ManualAck()}},
 		}, watermill.NopLogger{})
 	}
@@ -131,7 +132,7 @@ func (c client) provision(t *testing.T, topic string) {
 
 	_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{
 		Durable: topic, DeliverGroup: topic, DeliverSubject: natsgo.NewInbox(),
-		AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait, MaxAckPending: 16,
+		AckPolicy: natsgo.AckExplicitPolicy, AckWait: cmp.Or(c.AckWait, ackWait), MaxAckPending: 16,
 	})
 	require.OK(t, err)
 }

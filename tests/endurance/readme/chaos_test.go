@@ -93,33 +93,35 @@ func TestChaos(t *testing.T) {
 		t.Run(broker+"/a silent failover on "+engine.Name, func(t *testing.T) {
 			t.Parallel()
 
-			f := newFleet(t, broker, i > 0)
+			f := newFleet(t, broker, i > 0).inTurn(i)
 			f.spec.Driver, f.spec.Timeout = engine.Driver, 8*time.Second
 			runChaos(f, failOverSilently)
 		})
 
 		t.Run(broker+"/watermill in a restart", func(t *testing.T) {
 			t.Parallel()
-			restart(newFleet(t, broker, false))
+			restart(newFleet(t, broker, false).inTurn(i + 1))
 		})
 
-		for name, isPreset := range map[string]bool{"preset": true, "watermill": false} {
+		for j, name := range []string{"watermill", "preset"} {
+			isPreset, turn := name == "preset", i+j
+
 			t.Run(broker+"/"+name, func(t *testing.T) {
 				t.Parallel()
 
-				f := newFleet(t, broker, isPreset)
-				f.spec.DropsContext = isPreset == (broker == "kafka") // each broker runs with and without the option
+				f := newFleet(t, broker, isPreset).inTurn(turn)
+				f.spec.DropsContext = isPreset == (broker != "rabbitmq") // each broker and each wiring runs with and without the option
 				runChaos(f, injectFaults)
 			})
 
 			t.Run(broker+"/"+name+" in a clean deployment", func(t *testing.T) {
 				t.Parallel()
-				deployCleanly(newFleet(t, broker, isPreset))
+				deployCleanly(newFleet(t, broker, isPreset).inTurn(turn + 1))
 			})
 
 			t.Run(broker+"/"+name+" with a producer's duplicates", func(t *testing.T) {
 				t.Parallel()
-				receiveDuplicates(newFleet(t, broker, isPreset))
+				receiveDuplicates(newFleet(t, broker, isPreset).inTurn(turn))
 			})
 		}
 
@@ -127,11 +129,11 @@ func TestChaos(t *testing.T) {
 			continue
 		}
 
-		for _, mode := range []string{inBatches, underAddHandler} {
+		for j, mode := range []string{inBatches, underAddHandler} {
 			t.Run(broker+"/preset with a producer's duplicates "+mode, func(t *testing.T) {
 				t.Parallel()
 
-				f := newFleet(t, broker, true)
+				f := newFleet(t, broker, true).inTurn(i/2 + j)
 				f.spec.Ledger.Mode = mode
 				receiveDuplicates(f)
 			})

@@ -89,6 +89,14 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	return f
 }
 
+// inTurn makes every second fleet the ordinary service. The next seed swaps the wirings.
+func (f *fleet) inTurn(turn int) *fleet {
+	f.spec.IsOrdinary = (uint64(turn)+*seed)%2 == 1
+	f.t.Logf("the ordinary service: %t", f.spec.IsOrdinary)
+
+	return f
+}
+
 // creatingQueues makes the fleets take turns. RabbitMQ starts one quorum queue at a time, and fails a declaration that has
 // waited for 5 s with "cluster_not_formed".
 var creatingQueues sync.Mutex
@@ -210,7 +218,7 @@ func (f *fleet) account(ids []string) {
 
 	for _, id := range ids {
 		want := outcome{effects: 1, receipts: 1}
-		if alwaysFails(id) {
+		if alwaysFails(id) && !f.spec.IsOrdinary {
 			want = outcome{isPoisoned: true}
 		}
 

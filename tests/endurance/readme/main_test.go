@@ -1,5 +1,6 @@
 // Package readme takes the README's service through deployments and outages, on Watermill's own subscribers and on the
 // presets of RabbitMQ, Kafka and NATS. Each instance is a process, and adds only its table to the README's options.
+// The fleets alternate between the ordinary service and the service with a poison queue, Retry and Timeout.
 //
 // No fault may lose or repeat an event's effect, or lose an output. Behind a preset, the outputs of a key must keep their
 // order. Neither a clean deployment nor a producer's duplicate may double an output.
@@ -19,7 +20,7 @@ const instanceVariable = "INBOX_TEST_README_INSTANCE"
 
 var (
 	duration = flag.Duration("duration", 0, "for how long TestChaos repeats its faults; 0 runs each fault once")
-	seed     = flag.Uint64("seed", 1, "of the order and the lengths of the faults")
+	seed     = flag.Uint64("seed", 1, "of the order and the lengths of the faults; its parity selects the wirings")
 )
 
 func TestMain(m *testing.M) {

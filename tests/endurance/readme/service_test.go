@@ -24,7 +24,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// An event's id begins with its kind.
+// An event's id begins with its kind. In the ordinary service, an event fails at most once in each instance.
 const (
 	healthy  = "healthy"
 	flaky    = "flaky"    // fails once in each delivery, so that it waits in Retry
@@ -68,6 +68,7 @@ type instanceSpec struct {
 	PrintsCalls  bool
 	HoldsEntries bool // the ledger prints a line for each entry, and finishes it only in the shutdown
 	ClosesRouter bool // otherwise a shutdown cancels the context of Run
+	IsOrdinary   bool // the service has no poison queue, Retry or Timeout, so each failure must end by itself
 	IsUnfiltered bool // the poison queue lacks FailuresOnly
 	DropsContext bool // the inbox has WithAutoJoin, and the kind drops relies on it
 
@@ -114,7 +115,12 @@ func serve(spec instanceSpec) error {
 	ib := must(inbox.New(db, inbox.Postgres, options...))
 	h := &handlers{spec: spec, db: ib.DB(), events: must(ib.Publisher("events", refusing{publisher, spec}))}
 
-	router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(timeout))
+	if spec.IsOrdinary {
+		router.AddMiddleware(inbox.FailuresOnly(nil), noteDelivery, ib.Middleware)
+	} else {
+		router.AddMiddleware(poisonQueue, noteDelivery, retry.Middleware, middleware.Recoverer, ib.Middleware, middleware.Timeout(timeout))
+	}
+
 	router.AddPlugin(ib.Plugin)
 	router.AddConsumerHandler("billing", spec.Prefix+"orders", must(spec.Client.newSubscriber(spec.Prefix+"orders")), h.charge)
 	router.AddConsumerHandler("reporting", spec.Prefix+"reports", must(spec.Client.newSubscriber(spec.Prefix+"reports")), h.report)
@@ -205,7 +211,14 @@ type handlers struct {
 	spec   instanceSpec
 	db     *sql.DB
 	events message.Publisher
-	nacked sync.Map // the ids that this instance has nacked
+	tried  sync.Map // see isRepetition
+}
+
+// isRepetition reports whether this instance has asked that for the event before.
+func (h *handlers) isRepetition(msg *message.Message) bool {
+	_, again := h.tried.LoadOrStore(msg.UUID, true)
+
+	return again
 }
 
 // record writes an event's effect, and publishes its receipt.
@@ -258,6 +271,8 @@ func (h *handlers) charge(msg *message.Message) error {
 	d.calls++
 
 	switch kind := kindOf(msg.UUID); {
+	case h.spec.IsOrdinary && h.isRepetition(msg):
+		return nil
 	case kind == declined, (kind == flaky || kind == drops) && d.calls == 1:
 		return errors.New("the card was declined")
 	case kind == cancels:
@@ -270,7 +285,7 @@ func (h *handlers) charge(msg *message.Message) error {
 }
 
 func (h *handlers) nackOnce(msg *message.Message, result error) error {
-	if _, again := h.nacked.LoadOrStore(msg.UUID, true); again {
+	if h.isRepetition(msg) {
 		return h.record(msg, "receipts")
 	}
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 // OpenWithEffects is [Open] followed by [DB.EffectsTable].
@@ -122,5 +123,12 @@ func (db *DB) RequireOnce(t testing.TB, events ...string) {
 func (db *DB) AwaitOnce(t testing.TB, events ...string) {
 	t.Helper()
 	db.AwaitEmptyQueue(t)
+	db.RequireOnce(t, events...)
+}
+
+// AwaitEffects is like AwaitOnce for events that no subscriber has stored. It waits until there are that many effects.
+func (db *DB) AwaitEffects(t testing.TB, events ...string) {
+	t.Helper()
+	require.Eventually(t, "all effects", func() bool { return len(db.Effects(t)) >= len(events) })
 	db.RequireOnce(t, events...)
 }

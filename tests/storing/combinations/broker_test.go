@@ -15,12 +15,17 @@ import (
 type broker struct {
 	ordering.Keyed // follow the protocol of package ordering for each customer
 
+	// postpones, if set, reports whether a nacked message is left to a later step of the history.
+	postpones func(id string) bool
+
 	ctx     context.Context
+	cancel  context.CancelFunc
 	out     chan *message.Message
 	sending sync.RWMutex // keeps out open
 }
 
 func (b *broker) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+	ctx, b.cancel = context.WithCancel(ctx)
 	b.ctx, b.out = ctx, make(chan *message.Message)
 
 	context.AfterFunc(ctx, func() {
@@ -33,7 +38,11 @@ func (b *broker) Subscribe(ctx context.Context, _ string) (<-chan *message.Messa
 	return b.out, nil
 }
 
-func (*broker) Close() error { return nil }
+func (b *broker) Close() error {
+	b.cancel()
+
+	return nil
+}
 
 // deliver sends the messages in order, and returns when all are acked.
 func (b *broker) deliver(t *testing.T, messages ...*message.Message) {
@@ -55,6 +64,10 @@ func (b *broker) deliver(t *testing.T, messages ...*message.Message) {
 
 		unacked.Go(func() {
 			for !b.awaitAck(sent) && b.ctx.Err() == nil {
+				if b.postpones != nil && b.postpones(msg.UUID) {
+					return
+				}
+
 				sent = b.send(b.ctx, msg.Copy())
 			}
 		})

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m)
 }
 
-// wirings has each entry with each mode, and each feature at least once.
+// wirings has each entry with each of its modes, and each feature at least once.
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
 	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated, heartbeat, poisonTopic),
@@ -47,6 +47,8 @@ var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, publishing, droppedContext),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, droppedContext),
 	wire(viaAddHandler, storeOnFailure, publishing, outputs, timeout, repository, droppedContext),
+	wire(viaMiddleware, ordinary, plugin, publishing, repository, broadcast, heartbeat),
+	wire(viaMiddleware, ordinary, plugin, outputs, batching, oneConnection, droppedContext),
 }
 
 func TestHistories(t *testing.T) {

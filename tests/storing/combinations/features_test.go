@@ -38,6 +38,9 @@ const (
 	storeOrdered   mode = "ordered"
 	storeOnFailure mode = "store on failure"
 	holdKeys       mode = "hold keys" // store on failure, with an ordering key
+
+	// ordinary stores nothing, and has no poison queue, Retry or Timeout. It needs viaMiddleware and the plugin.
+	ordinary mode = "ordinary"
 )
 
 // isDirect reports whether messages reach the handler without being stored first.

@@ -75,6 +75,10 @@ func (h history) step() {
 	switch ib, n := h.service.Inbox, h.random.IntN(28); {
 	case n < 6:
 		h.deliver(e)
+	case n < 9 && h.model.mode == ordinary && h.model.has(publishing):
+		h.refuseOutputs()
+	case n < 12 && h.model.mode == ordinary: // the broker repeats a failed event, and not an operator
+		h.deliver(e)
 	case n < 13:
 		h.operate("requeue", e, ib.Requeue, h.model.requeue(e))
 	case n < 16:
@@ -171,10 +175,28 @@ func (h history) failPublishing() {
 		}
 
 		h.send(h.plan(e, delivery{copies: 1 + h.random.IntN(2), redelivered: h.oneIn(5)}))
+
+		if h.model.mode == ordinary {
+			e.want.Duplicates++ // the redelivery, or the end of the hold
+		}
 	}
 
 	h.model.settle()
 	h.awaitAgreement(keys...)
+}
+
+// refuseOutputs adds events whose message the broker refuses once. Each event is acked, and its duplicate sends the saved message.
+func (h history) refuseOutputs() {
+	for range perCustomer {
+		id := fmt.Sprint("e", len(h.model.events))
+		e := &event{id: id, customer: id}
+		h.model.events = append(h.model.events, e)
+
+		h.rescript(e, succeed)
+		h.service.setFault(id, refusal)
+		h.send(h.plan(e, delivery{copies: 1}))
+		h.send(h.plan(e, delivery{copies: 1}))
+	}
 }
 
 func (h history) restart() {

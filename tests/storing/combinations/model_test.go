@@ -99,6 +99,12 @@ func (m *model) deliver(e *event, d delivery) {
 		return
 	}
 
+	if m.mode == ordinary {
+		m.handleAtOnce(e, d.copies)
+
+		return
+	}
+
 	direct := m.mode.isDirect() && !d.delayed && !d.redelivered && !m.isHeld(e)
 	if leasedByOnce := e.once && !m.wrapsHandler(); direct && e.action == skip && !leasedByOnce {
 		e.callProvider() // and nothing is recorded
@@ -109,6 +115,20 @@ func (m *model) deliver(e *event, d delivery) {
 	m.seq++
 	e.want.Duplicates += d.copies - 1
 	e.seq, e.queued, e.paused, e.want.Payload = m.seq, true, d.delayed, payloadOf(e.id)
+}
+
+// handleAtOnce is a new event in the ordinary service. As on plain Watermill, each failure is a nack.
+func (m *model) handleAtOnce(e *event, copies int) {
+	switch e.action {
+	case succeed:
+		m.attempt(e)
+		e.want.Duplicates += copies - 1
+	case skip:
+		e.callProvider()
+	default:
+		e.callProvider()
+		e.want.Nacks += copies
+	}
 }
 
 // The following methods are the operator's actions. Each reports whether it finds the event.

@@ -27,6 +27,7 @@ type observation struct {
 	ProviderCalls, Duplicates, Collisions, Broadcasts        int
 	Returned, Sent, SentForbidden                            int // copies that the broker has received
 	PoisonCopies, PoisonEffects                              int
+	Nacks                                                    int // of the ordinary service's failed handlers
 	KeptCollision                                            bool
 }
 

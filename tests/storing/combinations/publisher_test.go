@@ -2,6 +2,7 @@ package combinations_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -20,6 +21,7 @@ type fault string
 const (
 	lostMessage      fault = "lost message"
 	lostConfirmation fault = "lost confirmation" // the broker has the message
+	refusal          fault = "message too large"
 )
 
 // publisher counts the copies of each event's messages.
@@ -28,6 +30,10 @@ type publisher struct{ service *service }
 func (p publisher) Publish(topic string, messages ...*message.Message) error {
 	for _, msg := range messages {
 		fault := p.service.takeFault(msg.UUID)
+		if fault == refusal {
+			return errors.New(string(refusal))
+		}
+
 		if fault != lostMessage {
 			p.service.note(msg.UUID, func(o *observation) { o.countCopy(topic) })
 		}

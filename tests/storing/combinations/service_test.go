@@ -69,11 +69,19 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 		// The history decides when published outputs are deleted, and no stall lets a duplicate repeat them.
 		d.Forget, d.Publish, d.Resend = time.Hour, time.Hour, time.Hour
 		d.Heartbeat = 100 * time.Millisecond
+
+		if w.mode == ordinary {
+			d.Resend = 30 * time.Second // also decides the pauses of a hold
+		}
 	})
 	db.SetMaxOpenConns(0) // Once in a transaction needs a second connection
 
 	if w.has(oneConnection) {
 		db.SetMaxOpenConns(1)
+	}
+
+	if w.mode == ordinary {
+		s.router.AddMiddleware(inbox.FailuresOnly(nil))
 	}
 
 	s.router.AddMiddleware(before(s.passGate))
@@ -147,7 +155,7 @@ func (s *service) subscriberOptions() []inbox.SubscriberOption {
 		}
 	case storeOrdered:
 		opts = append(opts, inbox.WithOrderingKey(customerOf))
-	case storeFirst:
+	case storeFirst, ordinary:
 	}
 
 	if s.has(timeout) {
@@ -197,6 +205,12 @@ func (s *service) startHandler(t *testing.T) {
 
 // connect puts the inbox between the broker and the handler.
 func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.HandlerFunc, error) {
+	if s.mode == ordinary {
+		s.broker.postpones = s.countFailure
+
+		return s.broker, s.Inbox.Middleware(h), nil
+	}
+
 	switch s.entry {
 	case viaAddHandler:
 		return s.Inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // as AddHandler does
@@ -208,6 +222,17 @@ func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.Ha
 	sub, err := s.Inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
 
 	return sub, inbox.RecordErrors(h), err
+}
+
+// countFailure counts a nack that the event's script explains, and reports whether it does.
+func (s *service) countFailure(id string) bool {
+	if s.scriptOf(id).action == succeed {
+		return false
+	}
+
+	s.note(id, func(o *observation) { o.Nacks++ })
+
+	return true
 }
 
 func (s *service) addBroadcastHandler(t *testing.T) {
