@@ -19,11 +19,23 @@ func TestShopDiffersOnlyInRepeatedEffects(t *testing.T) {
 		return
 	}
 
-	plain := build(t, revertDiff(t))
-	adopted := build(t, readmeService(t))
+	if running.SamplesEngines() {
+		compareShops(t, ordinary, "kafka", "nats")
+		compareShops(t, withPoisonQueue, "rabbitmq")
 
-	for _, kind := range []string{"rabbitmq", "kafka", "nats"} {
-		t.Run(kind, func(t *testing.T) {
+		return
+	}
+
+	compareShops(t, ordinary, "rabbitmq", "kafka", "nats")
+	compareShops(t, withPoisonQueue, "rabbitmq", "kafka", "nats")
+}
+
+func compareShops(t *testing.T, w wiring, brokers ...string) {
+	plain := build(t, revertDiff(t, w))
+	adopted := build(t, readmeService(t, w))
+
+	for _, kind := range brokers {
+		t.Run(w.name+"/"+kind, func(t *testing.T) {
 			t.Parallel()
 
 			var (
@@ -32,7 +44,7 @@ func TestShopDiffersOnlyInRepeatedEffects(t *testing.T) {
 			)
 
 			run := func(name string, program string, faults bool, result *outcome) {
-				runs.Go(func() { t.Run(name, func(t *testing.T) { *result = runScenario(t, program, kind, faults) }) })
+				runs.Go(func() { t.Run(name, func(t *testing.T) { *result = runScenario(t, w, program, kind, faults) }) })
 			}
 
 			run("plain", plain, false, &want)
@@ -92,11 +104,11 @@ func (o outcome) firstEffects() map[string][]string {
 // accounts are the topics on which each account pays.
 var accounts = map[string]string{"ann": "orders", "bob": "orders", "cat": "refunds", "dan": "refunds"}
 
-// runScenario books five payments for each account, an invalid payment and a manual correction.
+// runScenario books five payments for each account and a manual correction. A poison queue also gets an invalid payment.
 //
 // With faults, handlers fail after they have written and published. The shop is killed while one handler is between its
 // writes and another event is being published. Finally, the producers send every payment again.
-func runScenario(t *testing.T, program, kind string, faults bool) outcome {
+func runScenario(t *testing.T, w wiring, program, kind string, faults bool) outcome {
 	t.Helper()
 
 	s := newShop(t, program, kind)
@@ -127,7 +139,12 @@ func runScenario(t *testing.T, program, kind string, faults bool) outcome {
 
 	s.pay(t, "bob", 2)
 	s.pay(t, "dan", 2)
-	s.publish(t, "orders", payment{Account: "ann", Reference: "invalid"})
+
+	if w == withPoisonQueue {
+		s.publish(t, "orders", payment{Account: "ann", Reference: "invalid"})
+		s.awaitMessage(t, "invalid")
+	}
+
 	s.postCorrection(t, payment{Account: "eve", Reference: "correction", Cents: 7})
 	s.payAll(t, 3, 4)
 

@@ -14,14 +14,46 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// readmeDiff returns the README's first diff. Its lines are not indented, and a line "@@" separates its hunks.
-func readmeDiff(t *testing.T) string {
+func readReadme(t *testing.T) string {
 	t.Helper()
 
 	readme, err := os.ReadFile("../../../README.md")
 	require.OK(t, err)
 
-	_, rest, found := strings.Cut(string(readme), "```diff\n")
+	return string(readme)
+}
+
+// wiring is one of the README's calls of AddMiddleware.
+type wiring struct {
+	name    string
+	pattern string // finds the call's line and its arguments
+	before  string // the service's call before it has the inbox
+}
+
+var (
+	ordinary        = wiring{name: "ordinary", pattern: `\n\+(router\.AddMiddleware\((.*)\).*\n)`}
+	withPoisonQueue = wiring{
+		name: "with a poison queue", pattern: `\n(router\.AddMiddleware\((.*)\)\n)`,
+		before: "router.AddMiddleware(uncancelled(poisonQueue), retry.Middleware, timeout)\n",
+	}
+)
+
+func (w wiring) call(t *testing.T) (line string, middlewares []string) {
+	t.Helper()
+
+	match := regexp.MustCompile(w.pattern).FindStringSubmatch(readReadme(t))
+	if match == nil {
+		t.Fatalf("the README lacks the wiring %q", w.name)
+	}
+
+	return match[1], strings.Split(match[2], ", ")
+}
+
+// readmeDiff returns the README's first diff. Its lines are not indented, and a line "@@" separates its hunks.
+func readmeDiff(t *testing.T) string {
+	t.Helper()
+
+	_, rest, found := strings.Cut(readReadme(t), "```diff\n")
 	require.Equal(t, "the README has a diff", found, true)
 
 	diff, _, _ := strings.Cut(rest, "```")
@@ -42,16 +74,25 @@ func sideOf(hunk, without string) string {
 	return code.String()
 }
 
-const example = "../../../_examples/basic/"
+const (
+	example     = "../../../_examples/basic/"
+	afterWiring = "h := handlers{" // in its service.go
+)
 
 // readmeService returns the example's service.go as the README shows it: not indented, and always on PostgreSQL.
-func readmeService(t *testing.T) string {
+func readmeService(t *testing.T, w wiring) string {
 	t.Helper()
 
 	source, err := os.ReadFile(example + "service.go")
 	require.OK(t, err)
 
+	examples, _ := withPoisonQueue.call(t)
+	wanted, _ := w.call(t)
+	require.Equal(t, "occurrences in the example's service.go of "+examples, strings.Count(string(source), examples), 1)
+
 	return strings.NewReplacer(
+		examples, wanted,
+		afterWiring, "_, _, _ = poisonQueue, retry, timeout\n"+afterWiring,
 		"\t", "",
 		`"log"`, `"log"; "os"`,
 		"env.driver, env.dsn", `"postgres", os.Getenv("DATABASE_URL")`,
@@ -61,10 +102,10 @@ func readmeService(t *testing.T) string {
 }
 
 // revertDiff returns service.go as it was before the README's diff.
-func revertDiff(t *testing.T) string {
+func revertDiff(t *testing.T, w wiring) string {
 	t.Helper()
 
-	code := readmeService(t)
+	code := readmeService(t, ordinary)
 
 	for hunk := range strings.SplitSeq(readmeDiff(t), "@@\n") {
 		after := sideOf(hunk, "-")
@@ -72,7 +113,7 @@ func revertDiff(t *testing.T) string {
 		code = strings.Replace(code, after, sideOf(hunk, "+"), 1)
 	}
 
-	return strings.Replace(code, "AddMiddleware(poisonQueue", "AddMiddleware(uncancelled(poisonQueue)", 1)
+	return strings.Replace(code, afterWiring, w.before+afterWiring, 1)
 }
 
 // overlayShop returns a flag that adds the example's service to testdata/shop, with code as its service.go. The
@@ -132,7 +173,7 @@ func TestReadmeDiffIsTheWholeChange(t *testing.T) {
 		t.Errorf("the diff adds and removes %d lines, want at most 10", n)
 	}
 
-	dependencies := runGo(t, "list", "-deps", overlayShop(t, revertDiff(t)), "./testdata/shop")
+	dependencies := runGo(t, "list", "-deps", overlayShop(t, revertDiff(t, ordinary)), "./testdata/shop")
 	for dependency := range strings.Lines(dependencies) {
 		if strings.Contains(dependency, "watermill-inbox") && !strings.Contains(dependency, "/adoption/") {
 			t.Errorf("without the diff, the shop still imports %s", dependency)

@@ -3,8 +3,7 @@ package adoption_test
 import (
 	"context"
 	"net/url"
-	"regexp"
-	"strings"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -24,7 +23,10 @@ import (
 
 func TestReadmeDiffPoisonsNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	requireNothingPoisoned(t, readmeMiddlewares(t), 0)
+
+	_, middlewares := withPoisonQueue.call(t)
+	require.Equal(t, "the README shows where Timeout belongs", slices.Contains(middlewares, "timeout"), true)
+	requireNothingPoisoned(t, middlewares, 0)
 }
 
 // This is the replacement for Timeout in docs/dead-letters.md.
@@ -76,20 +78,6 @@ func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout t
 	require.Eventually(t, "each event is handled or poisoned", func() bool { return direct.Count(t, "effects")+len(poisoned()) >= len(events) })
 	require.Equal(t, "poisoned events", len(poisoned()), 0)
 	direct.RequireOnce(t, events...)
-}
-
-var addedMiddlewares = regexp.MustCompile(`\+router\.AddMiddleware\((.*)\)`)
-
-// readmeMiddlewares returns the arguments of AddMiddleware after the README's diff.
-func readmeMiddlewares(t *testing.T) []string {
-	t.Helper()
-
-	call := addedMiddlewares.FindStringSubmatch(readmeDiff(t))
-	if call == nil || !strings.Contains(call[1], "timeout") {
-		t.Fatal("the README's diff does not show where Timeout belongs")
-	}
-
-	return strings.Split(call[1], ", ")
 }
 
 func reopenBehindWire(t *testing.T, direct *testdb.DB) (*testdb.DB, *wire.Wire) {

@@ -32,6 +32,7 @@ func withInbox(service ...fx.Option) fx.Option {
 // setUpRouter is the only place that adds middlewares to the router, because their order matters.
 func setUpRouter(router *message.Router, ib *inbox.Inbox) {
 	router.AddMiddleware(
+		inbox.FailuresOnly(nil), // or with your poison queue
 		middleware.Retry{MaxRetries: 3}.Middleware,
 		ib.Middleware,
 		middleware.Timeout(30*time.Second),

@@ -261,7 +261,6 @@ func (s *shop) awaitMessage(t *testing.T, reference string) {
 
 func (s *shop) outcome(t *testing.T) outcome {
 	t.Helper()
-	s.awaitMessage(t, "invalid")
 
 	o := outcome{Effects: make(map[string][]string)}
 	seen := make(map[string]bool)

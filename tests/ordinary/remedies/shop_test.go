@@ -70,7 +70,7 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 	}
 }
 
-// open applies the README's diff. Both timeouts are longer than the README's, for busy machines.
+// open applies the README's diff with all middlewares. Both timeouts are longer than the README's, for busy machines.
 func (s *shop) open(opts ...inbox.Option) {
 	s.t.Helper()
 
@@ -79,6 +79,13 @@ func (s *shop) open(opts ...inbox.Option) {
 	}
 
 	s.openWithoutTxTimeout(opts...)
+}
+
+// openOrdinary is open for a service without a poison queue, Retry and Timeout.
+func (s *shop) openOrdinary(opts ...inbox.Option) {
+	s.t.Helper()
+	s.open(opts...)
+	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.ib.Middleware}
 }
 
 // openWithoutTxTimeout is open for a service that keeps the deadlock watch.
@@ -229,6 +236,21 @@ func (s *shop) deliver(messages ...*message.Message) {
 		}
 
 		messages = nacked
+	}
+}
+
+// deliverOnce sends a copy of the message, and returns "acked" or "nacked".
+func (s *shop) deliverOnce(msg *message.Message) string {
+	sent := msg.Copy()
+	s.source <- sent
+
+	select {
+	case <-sent.Acked():
+		return "acked"
+	case <-sent.Nacked():
+		return "nacked"
+	case <-time.After(require.Patience):
+		return "unanswered"
 	}
 }
 

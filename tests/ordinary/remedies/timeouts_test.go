@@ -33,6 +33,14 @@ func TestSlowHandlersAndTimeouts(t *testing.T) {
 		problem: "0 effects, 0 repeated, 1 poisoned",
 		want:    "1 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:    "WithTxTimeout above a slow handler without a poison queue",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"**blocks its queue, and repeats its calls to other services for ever**"},
+		engines: servers,
+		run:     outlastTxTimeoutWithoutAPoisonQueue,
+		problem: "[nacked nacked nacked nacked], 0 effects",
+		want:    "[acked acked acked acked], 1 effects",
+	}, {
 		name:    "raising both limits under AddHandler",
 		page:    "docs/store-then-process.md",
 		quotes:  []string{"so under `AddHandler`, raise both."},
@@ -89,6 +97,20 @@ func outlastTimeout(_ *testing.T, s *shop) string {
 	s.deliver(newOrder(0))
 
 	return s.summary()
+}
+
+func outlastTxTimeoutWithoutAPoisonQueue(t *testing.T, s *shop) string {
+	s.openForASlowCall()
+	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.ib.Middleware}
+	s.router.AddConsumerHandler("billing", "orders", s.source, s.chargeSlowly)
+	s.run()
+
+	order, answers := newOrder(0), make([]string, 4)
+	for i := range answers {
+		answers[i] = s.deliverOnce(order)
+	}
+
+	return fmt.Sprintf("%v, %d effects", answers, len(s.db.Effects(t)))
 }
 
 func outlastTxTimeoutUnderAddHandler(t *testing.T, s *shop) string {
