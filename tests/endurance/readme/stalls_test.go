@@ -233,7 +233,12 @@ func TestAnOversizedOutputNeitherStopsTheQueueNorCopiesItsNeighbour(t *testing.T
 		require.OK(t, s.broker.Publish(s.prefix+"invoices", message.NewMessage("last", small)))
 		require.EventuallyWithin(t, patience, "the last message", func() bool { return slices.Contains(running.UUIDs(arrived()), "last") })
 
-		if n := len(arrived()) - 1; n > 1 && s.wiring != unfiltered {
+		attempts := 1
+		if s.wiring == underAddHandler { // before and after the event is stored
+			attempts = 2
+		}
+
+		if n := len(arrived()) - 1; n > attempts && s.wiring != unfiltered {
 			t.Errorf("the small message has arrived %d times", n)
 		}
 	})

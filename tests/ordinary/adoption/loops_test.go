@@ -206,6 +206,23 @@ func TestAnEndedLoopIsReportedAndLeavesItsSubscriberOpen(t *testing.T) {
 	db.AwaitEffects(t, "order", "refund", "later refund")
 }
 
+func TestALoopKeepsTheOrderOfPrefetchedMessages(t *testing.T) {
+	t.Parallel()
+
+	forEachLoop(t, []loopWay{plainLoop, routedLoop}, func(t *testing.T, db *testdb.DB, way loopWay) {
+		ids, handled := running.Numbered("order-%d", 40), new(fixture.Invoicing)
+
+		backlog := make(running.Broker, len(ids))
+		for _, id := range ids {
+			backlog <- message.NewMessage(id, nil)
+		}
+
+		newLooping(t, db, way).start(t, backlog, "orders", func(msg *message.Message) error { return handled.Publish("", msg) })
+		require.Eventually(t, "the backlog's end", func() bool { return len(handled.Sent()) == len(ids) })
+		require.Equal(t, "the order", handled.Sent(), ids)
+	})
+}
+
 // Wolverine 689
 func TestALoopsCleanDeploymentDoublesNoOutput(t *testing.T) {
 	t.Parallel()
