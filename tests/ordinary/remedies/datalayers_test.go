@@ -99,7 +99,7 @@ func TestDataLayers(t *testing.T) {
 		name: "raising the isolation level",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"Raise the level for that handler by its consumer's name",
+			"`BeginTx` fails if it asks for a stricter level",
 		},
 		run:     layersIsolation,
 		problem: "0 effects, 0 repeated, 8 poisoned",

@@ -47,7 +47,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "recording a failure outside",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Record the failure in a middleware between `PoisonQueue` and `Retry`."},
+		quotes:  []string{"Record the failure in a middleware after `FailuresOnly`, and before `Retry` and the inbox."},
 		run:     guideFailureRecord(0),
 		problem: "0 saved, 0 published",
 		want:    "8 saved, 8 published",
@@ -68,7 +68,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "filling a cache after the commit",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"finds the cached row and skips its INSERT"},
+		quotes:  []string{"If a cache changes this way"},
 		run:     guideFilledCache,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,

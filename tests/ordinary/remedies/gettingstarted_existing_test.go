@@ -44,7 +44,7 @@ func TestGettingStartedOnAnExistingService(t *testing.T) {
 	}, {
 		name:    "poison copies of a slow handler",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Pass `WithPoisonQueue(events, \"poison\")` to `ib.Subscriber`"},
+		quotes:  []string{"pass `WithPoisonQueue(events, \"poison\")` to `ib.Subscriber`"},
 		run:     slowMove{withoutPoisonQueue: true}.run,
 		problem: "1 effects, 0 repeated, 0 poisoned, 1 invoices, waits in a transaction: false",
 		want:    moved,

@@ -62,7 +62,7 @@ func TestIdentity(t *testing.T) {
 	}, {
 		name:    "recovering messages without an id",
 		page:    "docs/identity.md",
-		quotes:  []string{"Correct `WithEventID`, then republish poisoned messages."},
+		quotes:  []string{"Correct `WithEventID`, and republish any poisoned messages."},
 		run:     recoverRefused(inbox.WithEventID(eventid.Header("missing")), "no-event-id"),
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    "8 effects, 0 repeated, 8 poisoned",

@@ -88,7 +88,7 @@ func TestRecipes(t *testing.T) {
 	}, {
 		name:   "background work without the plugin",
 		page:   "docs/recipes.md",
-		quotes: []string{"also run `ib.Run`, which resends messages"},
+		quotes: []string{"with `WithConsumer`, `WithSource` and `ib.Run`"},
 		run: func(t *testing.T, s *shop) string {
 			repair := s.failOutputs("no connection")
 			s.open(fixture.Consumer("billing"), fixture.Source("orders"))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -139,7 +138,7 @@ type sqliteRemedy struct{ subscriber, oneConnection bool }
 
 func (r sqliteRemedy) run(t *testing.T, s *shop) string {
 	if !r.subscriber { // beside Subscriber, the request can meet the inbox's own short writes
-		s.pool = testdb.Reopen(t, s.db.Engine, strings.Replace(s.db.DSN, "busy_timeout(10000)", "busy_timeout(50)", 1), s.db.Schema)
+		s.beImpatient()
 	}
 
 	if r.oneConnection {
@@ -161,9 +160,19 @@ func (r sqliteRemedy) run(t *testing.T, s *shop) string {
 	answer := make(chan error, 1)
 
 	s.router.AddConsumerHandler("billing", "orders", source, func(msg *message.Message) error {
-		go func() { answer <- s.write(t.Context(), "request") }()
+		served := make(chan struct{})
+
+		go func() {
+			defer close(served)
+
+			answer <- s.write(t.Context(), "request")
+		}()
 
 		<-time.After(slowCall)
+
+		if !s.follows { // even on a busy machine, the call outlasts the request
+			<-served
+		}
 
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
 	})
@@ -173,6 +182,7 @@ func (r sqliteRemedy) run(t *testing.T, s *shop) string {
 	err := require.Await(t, "the request's end", answer)
 	if err != nil {
 		require.ErrorNames(t, err, "database is locked")
+		require.Eventually(t, "the warning", func() bool { return s.log.Count("on SQLite move it to Inbox.Subscriber") > 0 })
 
 		return "the request is locked out"
 	}
