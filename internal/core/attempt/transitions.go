@@ -63,7 +63,7 @@ var (
 	ErrSecondInTx = errors.New("a second InTx cannot write, because the first completes the event: use one InTx, " +
 		"or Inbox.Middleware")
 	ErrNotHandler = errors.New("InTx was called outside the handler, and would complete the event without it: " +
-		"move the call into the handler, or write through Inbox.DB with inbox.WithoutTx")
+		"move the call into the handler")
 	ErrPreempted = errors.New("an InTx outside Inbox.Middleware has completed the event before its handler ran: " +
 		"add the middleware that calls InTx after Inbox.Middleware")
 )

@@ -96,15 +96,14 @@ func (t *Transaction) learnForBatches() {
 		wasKnown := c.consumer.avoidsBatches.Swap(true)
 		if !wasKnown {
 			logger.Info("Inbox now runs a handler without batches, "+
-				"in which its reads would be outdated or take locks; "+
-				"WithConsumerTxOptions with READ COMMITTED or SERIALIZABLE keeps the batches", c.Event.LogFields())
+				"in which its reads would be outdated or take locks", c.Event.LogFields())
 		}
 	case t.isolation == sql.LevelSerializable && t.Session.IsExposed():
 		wasKnown := c.consumer.hasUnseenBatches.Swap(true)
 		if !wasKnown {
 			logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
-				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes, "+
-				"unless WithConsumerTxOptions sets another level", c.Event.LogFields())
+				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes",
+				c.Event.LogFields())
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
 
 	fields := c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()})
 	p.DB.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, "+
-		"because it could read from an outdated snapshot; WithConsumerTxOptions sets a level from the start", fields)
+		"because it could read from an outdated snapshot", fields)
 }
 
 // NoteSerializable implements [session.Handler].

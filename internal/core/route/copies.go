@@ -19,8 +19,7 @@ import (
 // mistake loud.
 
 var errOwnCopy = errors.New("the message has the id of the event that is being handled, " +
-	"so this consumer would skip it as a duplicate; give it a new id; if the topic is on another broker, " +
-	"use inbox.WithoutTx")
+	"so this consumer would skip it as a duplicate; give it a new id")
 
 // Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of
 // the handled event.

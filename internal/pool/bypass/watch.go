@@ -17,7 +17,7 @@ import (
 // Timing.Idle. Watch then returns an error that explains the mistake.
 
 // lockAdvice is the fix for a statement that waits for its handler's locks.
-const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
+const lockAdvice = "pass msg.Context()"
 
 // Watch calls send, which runs the statement on the connection with the server's id backend, and cancels the statement
 // if it waits for the handler's locks. If backend is 0, the id is unknown, and the statement is not watched.
