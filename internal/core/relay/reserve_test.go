@@ -2,6 +2,7 @@ package relay
 
 import (
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -91,6 +93,96 @@ func TestSavesAreMoreFrequentOnlyAfterADuplicate(t *testing.T) {
 		requirePause("after a duplicate", 50*time.Millisecond)
 
 		<-time.After(hasteMemory)
+		r.AwaitReservation(t.Context(), Delivery{Outputs: outputs}, nil) // the reservation has expired
 		requirePause("later", 250*time.Millisecond)
+	})
+}
+
+func TestWhichOutputsAreReserved(t *testing.T) {
+	t.Parallel()
+
+	router, contexts := message.NewDefaultRouter(nil), make(chan context.Context, 1)
+	router.AddHandler("billing", "orders", oneMessage{}, "invoices", named("kafka"), func(msg *message.Message) ([]*message.Message, error) {
+		contexts <- msg.Context()
+
+		return nil, nil
+	})
+
+	if err := router.Run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	routed := <-contexts
+	kept, reply := publications(nil), publications(message.Metadata{identity.OperationKey: "op"})
+
+	for name, c := range map[string]struct {
+		ctx        context.Context
+		outputs    wire.Outputs
+		returnTo   Recipient
+		isReserved bool
+	}{
+		"kept":                      {routed, wire.Outputs{Stamp: 1, Kept: kept}, Nobody, true},
+		"returned":                  {routed, wire.Outputs{Stamp: 1, Returned: kept[0].Messages}, Router, true},
+		"returned to a handler":     {routed, wire.Outputs{Stamp: 1, Returned: kept[0].Messages}, OuterHandler, false},
+		"returned without a router": {t.Context(), wire.Outputs{Stamp: 1, Returned: kept[0].Messages}, Router, false},
+		"a returned reply":          {routed, wire.Outputs{Stamp: 1, Returned: reply[0].Messages}, Router, false},
+	} {
+		r := &Relay{DB: &store.DB{Timing: timing.Default()}, Holder: 1}
+		r.Reserve(c.ctx, &c.outputs, c.returnTo)
+
+		if got := c.outputs.Reservation.IsSet(); got != c.isReserved {
+			t.Errorf("%s: is reserved: %t", name, got)
+		}
+	}
+}
+
+func TestWhichReservationsAreReleased(t *testing.T) {
+	t.Parallel()
+
+	own := wire.Outputs{Kept: publications(nil), Reservation: wire.Reservation{Until: 1}}
+
+	for name, c := range map[string]struct {
+		progress   progress
+		isReleased bool
+	}{
+		"after a delivery":      {progress{left: own}, true},
+		"after an error":        {progress{left: own, handover: &handover{withError: true}}, true},
+		"during a turn":         {progress{left: own, turn: make(chan struct{})}, false},
+		"with the router":       {progress{left: own, handover: &handover{}}, false},
+		"without messages":      {progress{left: wire.Outputs{Reservation: own.Reservation}}, false},
+		"without a reservation": {progress{left: wire.Outputs{Kept: own.Kept}}, false},
+	} {
+		new(Relay).release(&c.progress)
+
+		if got := c.progress.changes > 0 && !c.progress.left.Reservation.IsSet(); got != c.isReleased {
+			t.Errorf("%s: is released: %t", name, got)
+		}
+	}
+}
+
+func TestADuplicateOutwaitsThePauseOfAHold(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		const pause = 10 * time.Second
+
+		r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour, Publish: time.Second, Send: time.Minute}}}
+		d := Delivery{Outputs: wire.Outputs{Stamp: 1, Kept: publications(nil)}, Message: message.NewMessage("e1", nil)}
+		began, waited := time.Now(), make(chan time.Duration, 1)
+
+		_, _ = r.Repeat(t.Context(), d, io.EOF, func() bool {
+			go func() {
+				r.takeTurn(t.Context(), d)
+				waited <- time.Since(began)
+			}()
+
+			<-time.After(pause)
+
+			return false
+		})
+
+		if got := <-waited; got != pause {
+			t.Errorf("the duplicate has waited for %s, want %s", got, pause)
+		}
 	})
 }
