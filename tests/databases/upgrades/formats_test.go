@@ -97,6 +97,10 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"3dd8dcfb", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"1018eaa7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 	} {
+		if isLeftOut(c.commit) {
+			continue
+		}
+
 		testdb.ForEach(t, c.engines, c.commit+c.newFlags, func(t *testing.T, db *testdb.DB) {
 			ids := eventIDs()
 			outputs := seed(t, c.commit, db, ids, strings.Fields(c.oldFlags)...)
@@ -205,7 +209,9 @@ func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 
 	for _, commit := range []string{"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7"} {
-		rollingDeployFrom(t, commit)
+		if !isLeftOut(commit) {
+			rollingDeployFrom(t, commit)
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -44,6 +45,11 @@ func TestMain(m *testing.M) {
 
 	running.SetParallel(4) // the tests wait for processes
 	m.Run()
+}
+
+// isLeftOut reports whether a sampled run omits a release, because that release has the format of 1353d9c2.
+func isLeftOut(commit string) bool {
+	return running.SamplesEngines() && slices.Contains([]string{"18a73e91", "1ce91aa5", "bc254525", "3dd8dcfb"}, commit)
 }
 
 func buildService(commit string) (string, error) {

@@ -6,26 +6,35 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"sync"
 )
 
 // buildScript builds the program $3 inside the tree of commit $1. It uses today's versions of the dependencies, which are already
-// in the build cache, and does not optimize the commit's own packages.
+// in the build cache, and does not optimize the commit's own packages. The programs of a commit share its tree, and so its
+// compiled packages.
 const buildScript = `set -e
 cd "$(git rev-parse --show-toplevel)"
-mkdir "$2.src"
-git archive -o "$2.tar" "$1"
-tar -xf "$2.tar" -C "$2.src" --exclude testdata
-cp -R "$3" "$2.src/program"
-cat tests/go.sum >>"$2.src/go.sum"
+tree=$(dirname "$2")/$1.src program=$(basename "$3")
+mkdir -p "$tree"
+git archive -o "$2.tar" "$1" -- . ':!tests' ':!docs'
+tar -xf "$2.tar" -C "$tree" --exclude testdata
+cp -R "$3" "$tree"
+cat tests/go.sum >>"$tree/go.sum"
 requires=$(go list -C "$3" -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{end}}' | grep -v watermill-inbox | sort -u)
-cd "$2.src"
+cd "$tree"
 export GOWORK=off
 go mod edit $requires
-go build -mod=mod -tags "$1" -gcflags='./...=-N -l -dwarf=false' -ldflags='-s -w' -o "$2" ./program`
+go build -mod=mod -tags "$1" -gcflags='./...=-N -l -dwarf=false' -ldflags='-s -w' -o "$2" "./$program"`
+
+// building is locked during a build, which may share its tree with another build.
+var building sync.Mutex
 
 // Build builds a program against a commit, which is also a build tag. The program's folder is relative to the repository. The path
 // of the binary is absolute, and Build leaves other files beside it.
 func Build(ctx context.Context, commit, program, binary string) error {
+	building.Lock()
+	defer building.Unlock()
+
 	if output, err := exec.CommandContext(ctx, "sh", "-c", buildScript, "sh", commit, binary, program).CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, output)
 	}

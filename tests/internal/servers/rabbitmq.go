@@ -80,9 +80,10 @@ func epmdCommand(path string, port int) command {
 func (r *RabbitMQ) nodeName() string { return fmt.Sprintf("inbox%d@localhost", r.port) }
 
 func (r *RabbitMQ) environ() []string {
-	erlangArgs := "-kernel inet_dist_use_interface {127,0,0,1}"
-	if r.sharedEPMD { // one scheduler that does not spin leaves the processors to the other nodes
-		erlangArgs += fmt.Sprintf(" -setcookie inbox%d +S 1:1 +sbwt none", r.epmdPort)
+	// Schedulers that do not spin leave the processors to the tests.
+	erlangArgs := "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
+	if r.sharedEPMD { // one scheduler leaves the processors to the other nodes
+		erlangArgs += fmt.Sprintf(" -setcookie inbox%d +S 1:1", r.epmdPort)
 	}
 	return []string{
 		"HOME=" + r.path("home"),
