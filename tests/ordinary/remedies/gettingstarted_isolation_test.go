@@ -36,7 +36,7 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 			follow(t, []remedy{{
 				name:    fmt.Sprint("replacing ", name, " at ", level),
 				page:    "docs/getting-started.md",
-				quotes:  []string{"Check the handler's locks, and then raise its level", "Replace each such lock with an UPDATE of a shared row"},
+				quotes:  []string{"Check the handler's locks, and then raise its level", "Replace each such lock with an UPDATE of a row that already exists"},
 				engines: testdb.Postgres,
 				run: func(t *testing.T, s *shop) string {
 					if s.follows {
@@ -66,7 +66,7 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 	}, {
 		name:    "keeping FOR UPDATE on MySQL",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"On MySQL and MariaDB, only the second step is needed"},
+		quotes:  []string{"On MySQL and MariaDB, keep the locks"},
 		engines: []testdb.Engine{testdb.MySQL},
 		run:     withdrawals{level: sql.LevelSerializable, handlerLock: lockForUpdate, requestLock: lockForUpdate}.run,
 		want:    covered,
@@ -124,6 +124,7 @@ func (w withdrawals) run(t *testing.T, s *shop) string {
 	s.openOrdinary(inbox.WithConsumerTxOptions("billing", strict))
 
 	if w.isPlain {
+		require.OK(t, s.repo.Close())
 		s.middlewares, s.repo = nil, s.pool.DB
 	}
 

@@ -49,6 +49,20 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    "3 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:    "revoking a session in the handler",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"leave an idempotent change that must not be lost"},
+		run:     revokeASession,
+		problem: "revoked: false",
+		want:    "revoked: true",
+	}, {
+		name:    "deleting a cached value",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"delete a cached value instead of overwriting it"},
+		run:     cacheBesideARequest,
+		problem: "map[balance:1]",
+		want:    "map[]",
+	}, {
 		name:    "reading through ib.DB",
 		page:    "docs/getting-started.md",
 		quotes:  []string{"Read through `ib.DB()`"},
@@ -142,7 +156,11 @@ func workInPortions(_ *testing.T, s *shop) string {
 		case err != nil || done+1 == portions:
 			return err
 		case s.follows:
-			return s.events.Publish("orders", message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload))
+			next := msg.CopyWithContext()
+			next.UUID = watermill.NewUUID()
+			next.Metadata.Set("event_id", next.UUID)
+
+			return s.events.Publish("orders", next)
 		default:
 			return errors.New("there is more to do")
 		}
@@ -206,4 +224,57 @@ func countInRedis(t *testing.T, s *shop) string {
 	require.OK(t, save(t.Context(), "request"))
 
 	return fmt.Sprintf("%d rows, counted %s", s.db.Count(t, "effects"), client.Get(t.Context(), key).Val())
+}
+
+// revokeASession has a session store that fails once.
+func revokeASession(_ *testing.T, s *shop) string {
+	isRevoked := false
+
+	s.openOrdinary()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		revoke := func() error {
+			err := s.failOnce(msg)
+			isRevoked = err == nil
+
+			return err
+		}
+
+		if s.follows {
+			return errors.Join(s.charge(msg), revoke())
+		}
+
+		inbox.AfterCommit(msg.Context(), func(context.Context) { _ = revoke() })
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return fmt.Sprint("revoked: ", isRevoked)
+}
+
+// cacheBesideARequest lets a request raise the balance to 2 between a handler's commit and its change of the cache.
+func cacheBesideARequest(t *testing.T, s *shop) string {
+	cache, accounts := make(map[string]int), s.createLayersAccounts()
+	deposit := "UPDATE " + accounts + " SET balance = balance + 1 WHERE id = 1"
+
+	s.openOrdinary()
+	s.start(func(msg *message.Message) error {
+		inbox.AfterCommit(msg.Context(), func(context.Context) { _, _ = s.repo.ExecContext(t.Context(), deposit) })
+		inbox.AfterCommit(msg.Context(), func(context.Context) {
+			if s.follows {
+				delete(cache, "balance")
+			} else {
+				cache["balance"] = 1
+			}
+		})
+
+		_, err := s.repo.ExecContext(msg.Context(), deposit)
+
+		return err
+	})
+	s.deliver(newOrder(0))
+	require.Equal(t, "the balance", s.db.Int(t, "SELECT max(balance) FROM "+accounts), 2)
+
+	return fmt.Sprint(cache)
 }
