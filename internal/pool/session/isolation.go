@@ -41,7 +41,7 @@ func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 
 	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
 		"raise it for this handler with inbox.WithConsumerTxOptions (on MySQL, always to Serializable); "+
-		"on PostgreSQL, first replace the handler's FOR UPDATE and advisory locks with an UPDATE of an existing row, "+
+		"on PostgreSQL, first replace the handler's locking reads and advisory locks with an update of an existing row, "+
 		"in every writer that takes them, or the handler's reads miss the previous holder's writes", wanted, level)
 }
 

@@ -117,7 +117,7 @@ func TestDataLayers(t *testing.T) {
 	}, {
 		name:    "a time limit for a deadlock with a mutex",
 		page:    "docs/data-layers.md",
-		quotes:  []string{"The option ends the deadlock with a rollback, which fails the attempt."},
+		quotes:  []string{"rolls the handler back at its `WithTxTimeout`"},
 		engines: testdb.Servers,
 		run:     layersMutexDeadlock,
 		want:    "balances [10 10], 1 poisoned",

@@ -76,7 +76,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		name: "counting after the commit",
 		page: "docs/getting-started.md",
 		quotes: []string{
-			"Change it in `AfterCommit`.",
+			"Change it in `AfterCommit`,",
 			"so call `fn` yourself",
 		},
 		run:     guideCounter,

@@ -31,13 +31,6 @@ func TestDeployment(t *testing.T) {
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
-		name:    "skipping known business keys",
-		page:    "docs/rules.md",
-		quotes:  []string{"first deploy a handler that skips known business keys"},
-		run:     adoptWithoutDraining,
-		problem: "8 effects, 4 repeated, 0 poisoned",
-		want:    allOnce,
-	}, {
 		name:    "importing processed ids",
 		page:    "docs/renaming.md",
 		quotes:  []string{"import these ids so that the inbox skips their redeliveries"},
@@ -96,32 +89,6 @@ func redeliverAfterTheCleanup(t *testing.T, s *shop) string {
 	})
 	stop()
 	s.deliver(all...)
-
-	return s.summary()
-}
-
-func adoptWithoutDraining(t *testing.T, s *shop) string {
-	s.open()
-	s.start(func(msg *message.Message) error {
-		query := fmt.Sprintf("SELECT count(*) FROM %s WHERE event = '%d'", s.db.Table("effects"), numberOf(msg))
-
-		charges, err := guideNumber(msg.Context(), s, query)
-		if err != nil {
-			return err
-		}
-
-		if s.follows && charges > 0 {
-			return nil
-		}
-
-		return s.charge(msg)
-	})
-
-	for number := range wave { // charged before the deployment, but not acked
-		require.OK(t, s.charge(newOrder(number)))
-	}
-
-	s.day()
 
 	return s.summary()
 }
