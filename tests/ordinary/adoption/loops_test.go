@@ -271,7 +271,10 @@ func givingUp(db *testdb.DB, l looping, times int32, result error) message.NoPub
 	return func(msg *message.Message) error {
 		if calls.Add(1) <= times {
 			<-msg.Context().Done()
-			<-time.After(100 * time.Millisecond) // the subscriber has stopped waiting for an ack
+
+			if l.way == plainLoop { // lets the subscriber see its deadline before the ack
+				<-time.After(time.Second)
+			}
 
 			return result
 		}

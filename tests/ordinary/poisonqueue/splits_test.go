@@ -92,3 +92,47 @@ func TestAMessageThatIsSplitInPlaceLosesNoPartToAPublishersError(t *testing.T) {
 		}
 	}
 }
+
+// docs/id-formats.md asks for a new message for each part.
+func TestAMessageThatIsSplitIntoNewMessagesLosesNoPartToARefusal(t *testing.T) {
+	t.Parallel()
+
+	db, parts := testdb.OpenWithEffects(t, testdb.Default()), []string{"a", "b"}
+	s, router, orders := fixture.New(t, db), running.NewRouter(t), running.NewBroker()
+
+	events, err := s.Inbox.Publisher("events", &scripted{Publisher: running.NewPubSub(t), answer: func(n int64) error {
+		if n == 1 {
+			return errors.New("message too large")
+		}
+
+		return nil
+	}})
+	require.OK(t, err)
+
+	split := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			for _, id := range parts {
+				if _, err := h(message.NewMessageWithContext(msg.Context(), id, nil)); err != nil {
+					return nil, err
+				}
+			}
+
+			return nil, nil
+		}
+	}
+
+	router.AddMiddleware(inbox.FailuresOnly(nil), split, s.Inbox.Middleware)
+	router.AddPlugin(s.Inbox.Plugin)
+	router.AddConsumerHandler("billing", "orders", orders, func(msg *message.Message) error {
+		entry := message.NewMessageWithContext(msg.Context(), "entry-"+msg.UUID, nil)
+
+		return errors.Join(s.Write(msg.Context(), msg.UUID), events.Publish("audit", entry))
+	})
+	running.Run(t, router)
+
+	for _, want := range []bool{false, true} {
+		require.Equal(t, "acked", isMessageAcked(t, orders, message.NewMessageWithContext(t.Context(), "1", nil)), want)
+	}
+
+	db.RequireOnce(t, parts...)
+}
