@@ -140,7 +140,7 @@ FROM generate_series(1, 2) AS n`, mode)
 
 	withPgxPool(t, "names what cannot join", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
 		for cause, mistake := range map[string]func(ctx context.Context) error{
-			"WithTxOptions": func(ctx context.Context) error {
+			"WithConsumerTxOptions": func(ctx context.Context) error {
 				return errorOf(pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.Serializable}))
 			},
 			"BeginQuery": func(ctx context.Context) error { return errorOf(pool.BeginTx(ctx, pgx.TxOptions{BeginQuery: "BEGIN"})) },

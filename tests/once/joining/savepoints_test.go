@@ -201,7 +201,7 @@ func TestOwnTransactions(t *testing.T) {
 		}[s.Engine.Dialect]))
 
 		if s.Engine != testdb.SQLite {
-			require.ErrorNames(t, begin(s, sql.LevelSerializable), "Serializable", "WithTxOptions")
+			require.ErrorNames(t, begin(s, sql.LevelSerializable), "Serializable", "WithConsumerTxOptions", "an update of an existing row")
 		}
 
 		require.OK(t, begin(newService(t, s.DB, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable})), sql.LevelSerializable))
