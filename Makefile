@@ -22,11 +22,18 @@ QUICK = ./tests/storing/stored ./tests/once/batching ./tests/once/conformance ./
 	./tests/once/publishing ./tests/watermill/middlewares ./tests/ordinary/poisonqueue ./tests/once/faults ./tests/databases/contract \
 	./tests/watermill/wiring ./tests/brokers/delivery ./tests/once/autojoin $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
+# The default .ci/run has the race detector for these packages, whose subject is concurrency, and runs the others without it.
+RACED   = ./tests/endurance/readme ./tests/storing/stored ./tests/databases/outages ./tests/once/conformance ./tests/storing/onfailure \
+	./tests/once/joining ./tests/once/batching ./tests/once/publishing ./tests/once/autojoin ./tests/ordinary/poisonqueue $(UNITS)
+ALL     = $(REAL:%=./%/...) $(SHORT:%=./%/...)
+UNRACED = $(filter-out $(call folders,$(RACED)),$(call folders,$(ALL)))
+folders = $(subst $(CURDIR),.,$(shell go list -find -f '{{.Dir}}' $(1)))
+PACKAGES_AT_ONCE = 3
 # How often the targets run each test, and which. SUITES selects other packages.
 COUNT ?= 1
 RUN   ?= .
 
-# The linter and the tests use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
+# The linter and `make test` use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
 # everything once. .ci/standalone and `.ci/run install` use the versions in each module's own go.mod, as users get them.
 WORKSPACE = $(or $(WORKSPACE_FILE),$(CURDIR)/go.work)
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
@@ -44,7 +51,7 @@ UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # often saves the compiler and the tests about 15 % of their time.
 SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
-GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
+GO_TEST   = go test -vet=off -p $(PACKAGES_AT_ONCE) -count=$(COUNT) -run "$(RUN)" -timeout 30m
 
 .DEFAULT_GOAL = help
 .PHONY: help
@@ -90,18 +97,18 @@ FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, Rabbit
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
 	@$(call install)
-	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(or $(SUITES),$(REAL:%=./%/...) $(SHORT:%=./%/...))
+	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(or $(SUITES),$(ALL))
 
 .PHONY: docs
 docs: ## Check the links and code blocks of the docs
 	@cd tests && go test -count=1 ./repository/docs
 
 .PHONY: lint
-lint: $(LINT) ## Check style and common mistakes in every module
+lint: RACE =
+lint: $(LINT) ## Check style and common mistakes in every module of the workspace
 	@for module in $(TOGETHER); do .ci/standalone $$module go list -deps -test ./... >/dev/null || \
 		{ echo "$$module: run make tidy"; exit 1; }; done # a workspace hides a requirement that is missing
 	@$(SETTINGS) GOMEMLIMIT=6GiB $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
-	@cd tests/s3test && $(SETTINGS) GOWORK=off "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...
 
 .PHONY: fmt
 fmt: $(LINT) ## Format every module

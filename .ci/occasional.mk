@@ -89,6 +89,7 @@ pin: ## Make the published modules and the examples require HEAD, which must be 
 	@go run ./tests/repository/release pin
 
 .PHONY: check_pins
+check_pins: RACE =
 check_pins: ## Fail if a module requires an outdated or unknown commit of another module
 	@$(SETTINGS) go run ./tests/repository/release check
 
@@ -113,6 +114,11 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 test_stacks: $(SERVERS) $(LINT) ## Test and lint the module with further drivers and data layers
 	@cd tests/stacks && export GOWORK=off && ../../$(SERVERS) -with postgres,mariadb -- $(GO_TEST) $(NO_DEBUG) ./... && \
 		GOFLAGS="$(NO_DEBUG)" ../../$(LINT) run --allow-parallel-runners ./...
+
+.PHONY: test_bucket
+test_bucket: RACE =
+test_bucket: $(LINT) ## Test and lint the module with an S3 server
+	@cd tests/s3test && export $(SETTINGS) GOWORK=off && $(GO_TEST) ./... && ../../$(LINT) run --allow-parallel-runners ./...
 
 .PHONY: tools
 tools: $(LINT) ## Build the linter ahead of the targets that use it

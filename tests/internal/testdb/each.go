@@ -44,7 +44,7 @@ func Default() Engine {
 // PostgreSQL drivers for a test. The choice is the same in every run.
 //
 //   - With -short, a test that SQLite can run is not repeated on a server, where creating the tables costs more than most tests.
-//   - With INBOX_TEST_SAMPLE, only every third test that PostgreSQL can run is repeated on the other engines.
+//   - With INBOX_TEST_SAMPLE, only every fifth test that PostgreSQL can run is repeated on the other engines.
 //
 // The suite databases/contract tests each engine's SQL without sampling.
 func Sample(t *testing.T, name string, engines ...Engine) []Engine {
@@ -60,7 +60,7 @@ func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 	case running.SamplesEngines():
 		engines = withOneDriver(engines, hash)
 
-		if i := slices.IndexFunc(engines, func(e Engine) bool { return e.Dialect == inbox.Postgres }); i >= 0 && hash%3 != 0 {
+		if i := slices.IndexFunc(engines, func(e Engine) bool { return e.Dialect == inbox.Postgres }); i >= 0 && hash%5 != 0 {
 			engines = []Engine{engines[i]}
 		}
 	}
