@@ -233,7 +233,8 @@ func startProducer(f *fleet) *producer {
 	producing.Go(func() {
 		for n := 0; ctx.Err() == nil; <-time.After(interval) {
 			if n-len(f.receipts())-len(f.poisoned()) < maxBacklog {
-				p.publish(f, "orders", fmt.Sprintf("%s-%d", kinds[n%len(kinds)], n), n%10 == 0)
+				id := fmt.Sprintf("%s-%d", kinds[n%len(kinds)], n)
+				p.publish(f, "orders", id, isSentTwice(id))
 				n++
 			}
 		}

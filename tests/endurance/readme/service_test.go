@@ -46,6 +46,10 @@ func kindOf(id string) string {
 	return kind
 }
 
+// isSentTwice selects every tenth order. Such an order never hangs: its duplicate would wait in another instance, whose shutdown
+// the test awaits before it ends the hang.
+func isSentTwice(id string) bool { return strings.HasSuffix(id, "0") }
+
 func alwaysFails(id string) bool {
 	kind := kindOf(id)
 
@@ -298,7 +302,7 @@ func (h *handlers) nackOnce(msg *message.Message, result error) error {
 func (h *handlers) chargeQuietly(msg *message.Message) error {
 	ctx := msg.Context()
 
-	for callService(ctx, h.spec.Call) == nil && appendIfExists(h.spec.Hang, msg.UUID+"\n") {
+	for callService(ctx, h.spec.Call) == nil && !isSentTwice(msg.UUID) && appendIfExists(h.spec.Hang, msg.UUID+"\n") {
 		continue
 	}
 
