@@ -96,6 +96,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"bc254525", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"3dd8dcfb", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"1018eaa7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
+		{"947d5e23", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 	} {
 		if isLeftOut(c.commit) {
 			continue
@@ -208,7 +209,9 @@ func TestChangedKeys(t *testing.T) {
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 
-	for _, commit := range []string{"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7"} {
+	for _, commit := range []string{
+		"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7", "947d5e23",
+	} {
 		if !isLeftOut(commit) {
 			rollingDeployFrom(t, commit)
 		}
