@@ -44,22 +44,37 @@ func (h *hooks) ensureTried(ctx context.Context) error {
 	defer cancel()
 
 	// Handlers may hold the whole pool, so a copy of the pool comes first.
-	config := h.pool.Config()
-	config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
-	config.ConnConfig.Tracer = nil // its look-ups are not the hook's
-
-	spare, err := pgxpool.NewWithConfig(ctx, config)
+	spare, err := copyPool(ctx, h.pool)
 	if err != nil {
 		return err
 	}
 	defer spare.Close()
 
 	err = h.tryOn(ctx, spare)
-	if errors.As(err, new(*pgconn.ConnectError)) { // the server may allow no further connection
+
+	cannotConnect := errors.As(err, new(*pgconn.ConnectError)) || errors.As(err, new(*pgconn.ConnectionError))
+	if cannotConnect { // the server may allow no further connection
 		return h.tryOn(ctx, h.pool)
 	}
 
 	return err
+}
+
+// copyPool returns a pool with the same hooks and one connection. It has no tracer, whose look-ups are not the hook's.
+func copyPool(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Pool, error) {
+	config := pool.Config()
+
+	if options := config.New2Options; options != nil { // NewWithConfig would panic
+		options.MaxConns, options.MinConns, options.MinIdleConns = 1, new(int32), new(int32)
+		options.Connection.Tracer = nil
+
+		return pgxpool.New2(ctx, config.ConnString(), *options)
+	}
+
+	config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
+	config.ConnConfig.Tracer = nil
+
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // tryOn sets h.fit, unless it fails.

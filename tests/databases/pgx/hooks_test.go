@@ -90,6 +90,7 @@ type hookCase struct {
 	prepare   prepareHook
 	release   func(*pgx.Conn) bool
 	isOlder   bool // prepare is the pool's BeforeAcquire
+	isNew2    bool // the pool comes from pgxpool.New2
 	isSkipped bool
 }
 
@@ -110,6 +111,12 @@ var hookCases = map[string]hookCase{
 	"DISCARD ALL for tenants":     {prepare: onlyForTenants(ignoringContext(sends("DISCARD ALL"))), isSkipped: true},
 	"a transaction for tenants":   {prepare: onlyForTenants(ignoringContext(sends("BEGIN; COMMIT"))), isSkipped: true},
 
+	"New2 without a hook":               {isNew2: true},
+	"New2 with a setting":               {isNew2: true, prepare: setTenant},
+	"New2 with RESET ROLE":              {isNew2: true, prepare: onlyForTenants(sets("role", "")), release: sends("RESET ROLE")},
+	"New2 with an idle check":           {isNew2: true, prepare: ignoringContext(isIdle)},
+	"New2 with DISCARD ALL for tenants": {isNew2: true, prepare: onlyForTenants(ignoringContext(sends("DISCARD ALL"))), isSkipped: true},
+
 	// The remedies of the warning skipped-pool-hook.
 	"an idle check in AfterRelease": {prepare: setTenant, release: isIdle},
 	"DISCARD ALL in AfterRelease":   {prepare: setTenant, release: sends("DISCARD ALL")},
@@ -117,6 +124,10 @@ var hookCases = map[string]hookCase{
 
 func (c hookCase) start(t *testing.T, opts ...inbox.Option) (*service, *pgxinbox.Pool) {
 	t.Helper()
+
+	if c.isNew2 {
+		return startOnNew2(t, pgxpool.Options{PrepareConn: c.prepare, AfterRelease: c.release}, opts...)
+	}
 
 	s := newConfiguredService(t, func(config *pgxpool.Config) {
 		config.MaxConns = 2

@@ -45,10 +45,16 @@ func newConfiguredService(t *testing.T, configure func(*pgxpool.Config), opts ..
 
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	require.OK(t, err)
+
+	return newServiceOn(t, db, pool, opts...)
+}
+
+func newServiceOn(t *testing.T, db *testdb.DB, pool *pgxpool.Pool, opts ...inbox.Option) *service {
+	t.Helper()
 	t.Cleanup(pool.Close)
 
 	shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
-	shared.SetMaxOpenConns(int(config.MaxConns))
+	shared.SetMaxOpenConns(int(pool.Config().MaxConns))
 	t.Cleanup(func() { shared.Close() })
 
 	opts = append([]inbox.Option{inbox.WithoutPreparedStatements(), fixture.Consumer("billing")}, opts...)
