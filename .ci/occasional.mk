@@ -103,8 +103,11 @@ release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pus
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities in the packages that the modules import
 	@$(GO_INSTALL) golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
-	@export GOFLAGS= GOWORK=off GOVERSION=go1.999; db=https://vuln.go.dev; curl -sfm 10 -o /dev/null $$db/index/db.json || \
+	@export GOFLAGS= GOWORK=off GOVERSION=go1.999; db=https://vuln.go.dev; \
+	date=$$(curl -sfm 10 $$db/index/db.json | grep -oE '[0-9]{4}-[0-9]{2}-[0-9]{2}') || { \
 		db=file://$$(go mod download -json golang.org/x/vulndb@latest | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')/data/osv; \
+		date=$$(go list -m -f '{{.Time.Format "2006-01-02"}}' golang.org/x/vulndb@latest); }; \
+	echo "vulncheck: the database is from $$date, and lacks later reports"; \
 	for module in $(MODULES); do \
 		found=$$(.ci/standalone $$module "$(CURDIR)/bin/govulncheck" -db "$$db" -scan package ./... 2>&1) && \
 			echo "vulncheck $$module: none" || { echo "vulncheck $$module: $$found"; failed=1; }; \

@@ -42,7 +42,12 @@ func TestMigrate(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "finds them where a role has backslashes escape", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
-		pool, err := sql.Open(db.Engine.Driver, db.DSN+"&options=-c%20standard_conforming_strings%3Doff")
+		dsn := db.DSN
+		if db.Int(t, "SHOW server_version_num") < 190000 { // later versions refuse the setting
+			dsn += "&options=-c%20standard_conforming_strings%3Doff"
+		}
+
+		pool, err := sql.Open(db.Engine.Driver, dsn)
 		require.OK(t, err)
 		t.Cleanup(func() { require.OK(t, pool.Close()) })
 

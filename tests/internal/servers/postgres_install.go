@@ -22,7 +22,7 @@ const PostgresVersion = "INBOX_TEST_POSTGRES_VERSION"
 // postgresReleases are the supported major versions, with the release of each
 // that the tests run.
 var postgresReleases = map[string]string{
-	"12": "12.22.0", "13": "13.23.0", "14": "14.25.0", "15": "15.20.0", "16": "16.16.0", "17": "17.12.0", "18": "18.7.0",
+	"12": "12.22.0", "13": "13.23.0", "14": "14.25.0", "15": "15.20.0", "16": "16.16.0", "17": "17.12.0", "18": "18.7.0", "19": "19.0.0",
 }
 
 // postgresJar returns the file with the programs of a major version, which
@@ -30,7 +30,7 @@ var postgresReleases = map[string]string{
 func postgresJar(major string) (string, error) {
 	release, ok := postgresReleases[major]
 	if !ok {
-		return "", fmt.Errorf("%s is %q, want a major version from 12 to 18", PostgresVersion, major)
+		return "", fmt.Errorf("%s is %q, want a major version from 12 to 19", PostgresVersion, major)
 	}
 	cache, err := os.UserCacheDir()
 	return filepath.Join(cache, "watermill-inbox-tests", "postgres-"+release+".jar"), err
