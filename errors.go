@@ -23,9 +23,9 @@ var (
 	// by Watermill's InstantAck. The inbox cannot keep its guarantees for such a message.
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
-	// ErrInFlight is returned when another transaction is still processing the same event after the lock_timeout of the
-	// connection, and for a copy of an event that is handled inside the event's own handler. The attempt fails without
-	// calling the handler.
+	// ErrInFlight is returned when another transaction is still processing the same event after the connection's lock
+	// timeout or statement timeout, and for a copy of an event that is handled inside the event's own handler. The
+	// attempt fails without calling the handler.
 	ErrInFlight = store.ErrInFlight
 
 	// ErrLeaseLost is returned by [InTx] and the middleware when a stored message no longer belongs to this worker: its

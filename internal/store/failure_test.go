@@ -32,6 +32,8 @@ func TestClassify(t *testing.T) {
 		"claim fails with an unknown code":  {evidence{ownStatement: true}, []verdict{probeFirst, countAttempt, holdMessage}},
 		"claim on a read-only server":       {evidence{ownStatement: true, meaning: Outage}, []verdict{probeFirst, holdMessage, holdMessage}},
 		"claim lacks a privilege":           {evidence{ownStatement: true, meaning: Forbidden}, []verdict{probeFirst, holdMessage, holdMessage}},
+		"claim meets a statement timeout":   {evidence{ownStatement: true, meaning: Canceled, inFlight: true}, []verdict{probeFirst, excuseAttempt, holdMessage}},
+		"handler meets a statement timeout": {evidence{origin: handler, meaning: Canceled}, []verdict{countAttempt}},
 		"claim waits for a lock":            {evidence{ownStatement: true, meaning: Locked}, []verdict{probeFirst, excuseAttempt, holdMessage}},
 		"claim conflicts":                   {evidence{ownStatement: true, meaning: Conflict}, []verdict{excuseAttempt}},
 		"tables are missing":                {evidence{ownStatement: true, meaning: Missing}, []verdict{countAttempt}},

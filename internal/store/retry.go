@@ -106,7 +106,7 @@ func (db *DB) WithLockRetries(ctx context.Context, limits Limits, fn func(tx *Tx
 			return err
 		}
 
-		if meaning := db.Engine.ClassifyError(err); meaning != Locked && meaning != Canceled {
+		if !db.HasServerTimedOut(ctx, err) {
 			return err
 		}
 
@@ -117,6 +117,14 @@ func (db *DB) WithLockRetries(ctx context.Context, limits Limits, fn func(tx *Tx
 // IsConflict reports whether err is a deadlock or a serialization failure, which a new transaction may avoid.
 func (db *DB) IsConflict(err error) bool {
 	return err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
+}
+
+// HasServerTimedOut reports whether the server has ended a statement at its lock timeout or its statement timeout.
+func (db *DB) HasServerTimedOut(ctx context.Context, err error) bool {
+	meaning := db.Engine.ClassifyError(err)
+
+	// PostgreSQL also reports Canceled when the driver cancels a statement at the end of its context.
+	return meaning == Locked || (meaning == Canceled && ContextErr(ctx, err) == nil)
 }
 
 // Sleep returns after d, or when ctx ends.

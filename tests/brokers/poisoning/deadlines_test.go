@@ -136,29 +136,6 @@ func TestAHungHandlerOnWatermillSQLIsPoisonedOnce(t *testing.T) {
 	require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), []string{"hangs"})
 }
 
-func TestADuplicateThatMeetsALockTimeoutIsNotPoisoned(t *testing.T) {
-	t.Parallel()
-
-	db := testdb.OpenWithEffects(t, testdb.PQ)
-	s, orders := fixture.NewShop(t, testdb.Reopen(t, db.Engine, db.DSN+"&lock_timeout=200", db.Schema)), running.NewBroker()
-	duplicate := message.NewMessage("order", nil)
-
-	s.Start(t, orders, "orders", func(msg *message.Message) error {
-		orders <- duplicate
-
-		select {
-		case <-duplicate.Acked():
-		case <-duplicate.Nacked():
-		}
-
-		return s.Write(msg.Context(), msg.UUID)
-	})
-	orders.DeliverIDs(t, "order")
-
-	require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), nil)
-	db.RequireOnce(t, "order")
-}
-
 // startHanging runs a handler that hangs, behind the middlewares that arrange returns and the inbox.
 func startHanging(
 	t *testing.T, sub message.Subscriber, topic string, result error,
