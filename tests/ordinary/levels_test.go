@@ -10,8 +10,6 @@ import (
 	"sync"
 	"testing"
 
-	mysqldriver "github.com/go-sql-driver/mysql"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -193,8 +191,20 @@ func TestLevels(t *testing.T) {
 	t.Parallel()
 
 	for _, c := range levelCases {
-		testdb.ForEach(t, mysql, c.name, c.test)
+		testdb.ForEach(t, mysql, c.name, func(t *testing.T, db *testdb.DB) { c.test(t, db.WithSnapshotCheck(t, "OFF")) })
+		testdb.ForEach(t, testdb.OnlyMariaDB(), c.name+" with the snapshot check", func(t *testing.T, db *testdb.DB) {
+			c.withSnapshotCheck().test(t, db.WithSnapshotCheck(t, "ON"))
+		})
 	}
+}
+
+// withSnapshotCheck returns the case with its verdicts under MariaDB's innodb_snapshot_isolation.
+func (c levelCase) withSnapshotCheck() levelCase {
+	if c.name == "a customer and a cart" { // the server refuses to save the outdated sum, and the inbox repeats the handler
+		c.want.repeatableRead = right
+	}
+
+	return c
 }
 
 func (c levelCase) test(t *testing.T, db *testdb.DB) {
@@ -262,10 +272,8 @@ func (c levelCase) judge(t *testing.T, r, web *repository, call func(handle func
 	ifRight, ifWrong := right, wrong
 
 	request := sync.OnceValue(func() error {
-		const lockWaitTimeout = 1205
-
 		err := web.exec(t.Context(), web, c.request)
-		if errors.Is(err, &mysqldriver.MySQLError{Number: lockWaitTimeout}) {
+		if errors.Is(err, errLockWait) {
 			ifRight, ifWrong, err = blocks, starves, nil
 		}
 

@@ -41,6 +41,8 @@ type pattern struct {
 	result  string // a query for one number
 	want    int
 	warning string // if set, the inbox cannot give the pool's result, and must log this once instead
+
+	serializesWithCheck bool // MariaDB's innodb_snapshot_isolation can move the handler to SERIALIZABLE
 }
 
 // repository has the tables accounts, with account 1 and a balance of 100, and movements. Its statements name them in braces.
@@ -148,6 +150,10 @@ func (p pattern) run(t *testing.T, s *service) {
 
 	// Without a backoff, deadlocks on the pool can recur for ever.
 	s.retry.MaxRetries, s.retry.Multiplier, s.retry.RandomizationFactor, s.retry.MaxInterval = 20, 2, 1, time.Second/2
+
+	if p.serializesWithCheck && s.pool.tables.HasSnapshotCheck(t) {
+		s.options = append(s.options, inbox.WithoutWarnings("serializable-handler"))
+	}
 
 	if s.mode == batching {
 		s.pool.SetMaxOpenConns(3) // two transactions, so that the other events form batches

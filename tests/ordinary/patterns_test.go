@@ -27,7 +27,7 @@ const (
 
 var patterns = []pattern{
 	{name: "a counter", engines: testdb.All, handle: countUp, result: balance, want: 100 + events},
-	{name: "optimistic locking", engines: testdb.All, handle: lockOptimistically, result: balance, want: 100 + events},
+	{name: "optimistic locking", engines: testdb.All, handle: lockOptimistically, serializesWithCheck: true, result: balance, want: 100 + events},
 	{name: "get or create", engines: testdb.All, handle: getOrCreate, result: "SELECT sum(amount) FROM {movements}", want: 7 * events},
 	{name: "insert or ignore, then read", engines: testdb.All, handle: insertOrIgnore, result: "SELECT sum(amount) FROM {movements}", want: 7 * events},
 	{name: "a row lock", engines: testdb.Servers, handle: incrementUnderRowLock, result: balance, want: 100 + events},
@@ -46,11 +46,14 @@ var patterns = []pattern{
 		name: "a loop that retries every error", engines: testdb.Servers, handle: retryEverything, result: balance, want: 100 + events,
 		options: []inbox.Option{inbox.WithConsumerTxOptions("billing", serializable)},
 	},
-	{name: "a session lock inside a transaction", engines: mysql, handle: readUnderLockInTx, result: movements, want: events},
+	{name: "a session lock inside a transaction", engines: mysql, handle: readUnderLockInTx, result: movements, want: events, serializesWithCheck: true},
 	{name: "a read between an error and its rollback", engines: postgres, handle: readBeforeRollback, result: "SELECT sum(amount) FROM {movements}", want: 100 * events},
 	{name: "an unlock without the context", engines: testdb.Servers, handle: readUnderSessionLock, result: movements, want: events},
 	{name: "a caught error under a session lock", engines: testdb.Servers, handle: failUnderSessionLock, result: movements, want: events},
-	{name: "a write under a session lock", engines: testdb.Servers, handle: incrementUnderSessionLock, result: balance, want: 100 + events, warning: "release a lock before"},
+	{
+		name: "a write under a session lock", engines: testdb.Servers, handle: incrementUnderSessionLock, result: balance, want: 100 + events,
+		warning: "release a lock before", serializesWithCheck: true,
+	},
 	{name: "a staging table that is emptied", engines: postgres, handle: stageTwice("DELETE ROWS"), result: movements, want: 2 * events},
 	{name: "a staging table that is dropped", engines: postgres, handle: stageTwice("DROP"), result: movements, want: 2 * events},
 }

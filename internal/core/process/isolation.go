@@ -43,6 +43,15 @@ func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
 // user's configured level or the server's default.
 func (t *Transaction) hasChosenIsolation() bool { return t.isolation != sql.LevelDefault }
 
+// toleratedConflicts is how many conflicts of an event only repeat its handler. While conflicts are rare, that costs the
+// service less than the read locks of SERIALIZABLE.
+const toleratedConflicts = 2
+
+// keepsConflicting reports whether the call's next conflict may change its isolation level.
+func (c *Call) keepsConflicting() bool {
+	return c.settings.conflicts >= toleratedConflicts || c.IsThrottled()
+}
+
 // learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again,
 // because a handler may take another path.
 func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {

@@ -266,6 +266,18 @@ func claimAfterSnapshot(w *world) (store.Keys, error) {
 	w.exec(w.recordFirst(processed))
 
 	keys, err := claimBatch(w, tx)
+	if w.db.HasSnapshotCheck(w.t) { // the server refuses the newer row, and the inbox repeats the transaction
+		require.Equal(w.t, "the error is a conflict", w.store.IsConflict(err), true)
+		tx.End(err)
+
+		tx, err = w.store.Begin(w.ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		require.OK(w.t, err)
+
+		defer tx.End(nil)
+
+		keys, err = claimBatch(w, tx)
+	}
+
 	require.OK(w.t, err)
 
 	return keys, tx.Commit(w.ctx)

@@ -54,6 +54,8 @@ var exceptionsOnMySQL = map[string]exception{
 	"visit":   changesLevel,
 	"comment": {"databases.md", "Inserting a child row and then updating its parent can [deadlock]", true},
 	"bonus":   {"data-layers.md", "A handler keeps its locks until the event commits, so code that never deadlocks on a pool can deadlock here.", true},
+
+	"count with the snapshot check": {"databases.md", "or locks that row optimistically", true},
 }
 
 func TestTheManualStatesEachException(t *testing.T) {
@@ -113,7 +115,11 @@ func testWays(t *testing.T, engine testdb.Engine, names []string) {
 // forms are the two ways in which the inbox ends a deadlock outside the database.
 var forms = map[string][]inbox.Option{"the deadlock watch": nil, "WithTxTimeout": {inbox.WithTxTimeout(40 * time.Second)}}
 
-func exceptionFor(db *testdb.DB, op operation) (e exception, found bool) {
+func exceptionFor(t *testing.T, db *testdb.DB, op operation) (e exception, found bool) {
+	if op.name == "count" && db.HasSnapshotCheck(t) {
+		op.name += " with the snapshot check"
+	}
+
 	if db.Engine.Dialect == inbox.MySQL {
 		e, found = exceptionsOnMySQL[op.name]
 	}
@@ -133,7 +139,7 @@ func testBusyPool(t *testing.T, db *testdb.DB, w way) {
 
 	for _, op := range busyOperations {
 		deadlocks := load.run(t, op, r, r.run)
-		if e, _ := exceptionFor(db, op); !e.deadlocks {
+		if e, _ := exceptionFor(t, db, op); !e.deadlocks {
 			require.Equal(t, op.name+": requests that have deadlocked", deadlocks, 0)
 		}
 	}
@@ -179,7 +185,7 @@ func testBusyInbox(t *testing.T, db *testdb.DB, w way, poolSize int, opts ...inb
 		})
 		repeated := calls.Swap(0) - handled.Load()
 
-		e, isException := exceptionFor(db, op)
+		e, isException := exceptionFor(t, db, op)
 		if e.deadlocks {
 			continue
 		}
