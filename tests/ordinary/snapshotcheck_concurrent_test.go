@@ -83,7 +83,12 @@ func TestARequestThatLoadsAndSavesBesideASlowHandler(t *testing.T) {
 			require.OK(t, call(func(ctx context.Context) error { return runSteps(ctx, r, r, work, steps...) })) // finds the level
 
 			answer := make(chan error, 1)
-			request := sync.OnceValue(func() error {
+
+			var once sync.Once
+
+			send := func() {
+				require.Equal(t, "SKIP LOCKED skips the row", r.tables.Lines(t, r.sql(lockFirst+" SKIP LOCKED")) == nil, fails)
+
 				go func() { answer <- runSteps(t.Context(), r, r, nil, begin, loadBalance, saveOneMore, end) }()
 
 				if fails {
@@ -91,9 +96,12 @@ func TestARequestThatLoadsAndSavesBesideASlowHandler(t *testing.T) {
 				} else {
 					require.Eventually(t, "the request has ended", func() bool { return len(answer) > 0 })
 				}
+			}
+			request := func() error {
+				once.Do(send)
 
 				return nil
-			})
+			}
 			require.OK(t, call(func(ctx context.Context) error { return runSteps(ctx, r, r, request, steps...) }))
 
 			err, want := require.Await(t, "the request", answer), 103

@@ -116,6 +116,14 @@ var checkCases = []checkCase{
 		pool: right, on: blocks, off: blocks,
 	},
 	{
+		name: "reads and increments a busy row at the user's READ COMMITTED", steps: readIncrement, rival: busyRequests, level: sql.LevelReadCommitted,
+		pool: right, on: right, off: right,
+	},
+	{
+		name: "loads and saves at the user's SERIALIZABLE, above the server's level", steps: loadSaveRead, level: sql.LevelSerializable,
+		dsn: "&tx_isolation=%27READ-COMMITTED%27", pool: wrong, on: blocks, off: blocks,
+	},
+	{
 		name: "increments a busy row at the server's SERIALIZABLE", steps: onlyIncrement, rival: busyRequests, dsn: serializableInDSN,
 		pool: right, on: stalls, off: right,
 	},
