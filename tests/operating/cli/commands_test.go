@@ -287,6 +287,12 @@ func TestMigrate(t *testing.T) {
 		_, complaint = run(t, c, failed)
 		requireLine(t, complaint, "no inbox", "inbocks", "--table") // since there are others
 
+		s.Exec(t, "DELETE FROM "+s.Table("inbox_migrations"))
+		_, complaint = s.run(t, failed, "status")
+		requireLine(t, complaint, "have version 0", "run inbox migrate")
+		s.run(t, done, "migrate")
+		s.run(t, done, "status")
+
 		s.Exec(t, "CREATE TABLE "+s.Table("letters")+" (id integer)")
 		c = s.command("migrate")
 		c.Args[len(c.Args)-1] = s.Schema + ".letters"

@@ -136,7 +136,7 @@ func TestCheck(t *testing.T) {
 		}
 
 		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET dead_at = NULL, attempts = 0, due_at = "+longAgo)
-		requireFinding(t, ib, "unserved-messages", `"billing"`, `"orders"`)
+		requireFinding(t, ib, "unserved-messages", `"billing"`, `"orders"`, "registered as before")
 
 		require.OK(t, ib.Pause(t.Context(), "billing"))
 		requireFinding(t, ib, "paused", `"billing"`, "inbox resume")
