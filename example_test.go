@@ -229,7 +229,7 @@ func ExampleInTx() {
 // openSQLite returns a temporary database with the given tables, and a function that removes the database.
 func openSQLite(tables string) (db *sql.DB, remove func()) {
 	folder := must(os.MkdirTemp("", "example"))
-	db = must(sql.Open("sqlite", filepath.Join(folder, "shop.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)"))
+	db = must(sql.Open("sqlite", filepath.Join(folder, "shop.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)&_txlock=immediate"))
 	must(db.Exec(tables))
 
 	return db, func() {

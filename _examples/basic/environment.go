@@ -30,7 +30,7 @@ func readEnvironment(folder string) environment {
 	env := environment{driver: "postgres", dsn: os.Getenv("DATABASE_URL"), dialect: inbox.Postgres}
 	if env.dsn == "" { // for the demonstration; a busy service on SQLite would leave out WithTxTimeout
 		env.driver = "sqlite"
-		env.dsn = filepath.Join(folder, "shop.db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(5000)"
+		env.dsn = filepath.Join(folder, "shop.db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(5000)&_txlock=immediate"
 		env.dialect = inbox.SQLite
 	}
 

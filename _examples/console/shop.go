@@ -39,7 +39,7 @@ func openShop(ctx context.Context) (s *shop, err error) {
 		return nil, err
 	}
 
-	s.db, err = sql.Open("sqlite", "file:"+filepath.Join(s.folder, "shop.db")+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)")
+	s.db, err = sql.Open("sqlite", "file:"+filepath.Join(s.folder, "shop.db")+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)&_txlock=immediate")
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(s.folder))
 	}

@@ -75,7 +75,7 @@ func demonstrate(ctx context.Context, file string, orders int, stdout io.Writer)
 		file = filepath.Join(dir, "cqrs.db")
 	}
 
-	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)")
+	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate")
 	if err != nil {
 		return false, err
 	}

@@ -19,7 +19,7 @@ const tables = `CREATE TABLE IF NOT EXISTS receipts (number INTEGER NOT NULL, ch
 
 func openInbox(ctx context.Context, file string, logger watermill.LoggerAdapter) (*sql.DB, *inbox.Inbox, error) {
 	db, err := sql.Open("sqlite", "file:"+(&url.URL{Path: file}).EscapedPath()+
-		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)")
+		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate")
 	if err != nil {
 		return nil, nil, err
 	}

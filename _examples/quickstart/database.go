@@ -44,7 +44,7 @@ func openDatabase(ctx context.Context, file string) (*sql.DB, error) {
 	const connections = 8
 
 	dsn := "file:" + (&url.URL{Path: file}).EscapedPath() +
-		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)"
+		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate"
 
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {

@@ -77,7 +77,7 @@ func openShops(ctx context.Context, dir string, names ...string) (*shops, error)
 }
 
 func openShop(ctx context.Context, file string) (*shop, error) {
-	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)")
+	db, err := sql.Open("sqlite", "file:"+file+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_txlock=immediate")
 	if err != nil {
 		return nil, err
 	}
