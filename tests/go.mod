@@ -26,6 +26,7 @@ require (
 	github.com/redis/go-redis/v9 v9.12.1
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
+	github.com/segmentio/kafka-go v0.4.51
 	github.com/uptrace/bun/driver/pgdriver v1.3.0
 	github.com/watermill-inbox/inbox v1.999.0
 	github.com/watermill-inbox/inbox/brokers/amqp v1.999.0

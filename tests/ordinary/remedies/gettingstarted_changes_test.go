@@ -47,7 +47,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "recording a failure outside",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Record the failure in a middleware after `FailuresOnly`, and before `Retry` and the inbox."},
+		quotes:  []string{"Record it in a middleware."},
 		run:     guideFailureRecord(0),
 		problem: "0 saved, 0 published",
 		want:    "8 saved, 8 published",
@@ -60,8 +60,8 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    "8 counted after the write, counted early: false",
 	}, {
 		name:    "recording a failure once",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"Record only your handler's own errors"},
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"Record the failure in a middleware after `FailuresOnly`, and before `Retry` and the inbox.", "Record only your handler's own errors"},
 		run:     guideFailureRecord(2),
 		problem: "48 saved, 48 published",
 		want:    "8 saved, 8 published",
@@ -120,7 +120,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "waiting without a transaction",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Move it from the middleware to `Subscriber`."},
+		quotes:  []string{"If such a handler must skip duplicates, move it to `Subscriber`."},
 		run:     guideSlowCall,
 		problem: "8 effects, 0 repeated, 0 poisoned, waits in a transaction: true",
 		want:    allOnce + ", waits in a transaction: false",

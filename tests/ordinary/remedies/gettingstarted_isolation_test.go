@@ -36,7 +36,7 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 			follow(t, []remedy{{
 				name:    fmt.Sprint("replacing ", name, " at ", level),
 				page:    "docs/getting-started.md",
-				quotes:  []string{"Check the handler's locks, and then raise its level", "Replace each such lock with an UPDATE of a row that already exists"},
+				quotes:  []string{"Check the handler's locks, and then raise its level"},
 				engines: testdb.Postgres,
 				run: func(t *testing.T, s *shop) string {
 					if s.follows {
@@ -58,14 +58,14 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "changing only the handler's lock",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"Do so in every writer, also in web requests"},
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"Replace each such lock with an UPDATE of a row that already exists", "Do so in every writer, also in web requests"},
 		engines: []testdb.Engine{testdb.PQ},
 		run:     withdrawals{level: sql.LevelSerializable, handlerLock: lockByUpdate, requestLock: lockForUpdate}.run,
 		want:    overdrawn,
 	}, {
 		name:    "keeping FOR UPDATE on MySQL",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"On MySQL and MariaDB, keep the locks"},
 		engines: []testdb.Engine{testdb.MySQL},
 		run:     withdrawals{level: sql.LevelSerializable, handlerLock: lockForUpdate, requestLock: lockForUpdate}.run,

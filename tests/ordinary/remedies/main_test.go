@@ -59,3 +59,20 @@ func follow(t *testing.T, remedies []remedy) {
 		})
 	}
 }
+
+// followInBothWirings also runs each case in a service without a poison queue, Retry and Timeout.
+func followInBothWirings(t *testing.T, remedies []remedy) {
+	t.Helper()
+
+	for _, r := range remedies {
+		ordinary := r
+		ordinary.name += " in the ordinary service"
+		ordinary.run = func(t *testing.T, s *shop) string {
+			s.isOrdinary = true
+
+			return r.run(t, s)
+		}
+
+		follow(t, []remedy{r, ordinary})
+	}
+}

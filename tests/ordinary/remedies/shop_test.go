@@ -32,8 +32,9 @@ var errFirstAttempt = errors.New("the first attempt fails")
 
 // shop is the README's service. A case calls open, may change the middlewares, and then calls start and day.
 type shop struct {
-	t       *testing.T
-	follows bool // the service follows the case's advice
+	t          *testing.T
+	follows    bool // the service follows the case's advice
+	isOrdinary bool // open leaves out the poison queue, Retry and Timeout
 
 	db     *testdb.DB // for the test's own statements; it has no outage
 	pool   *testdb.DB // the service's pool
@@ -84,8 +85,8 @@ func (s *shop) open(opts ...inbox.Option) {
 // openOrdinary is open for a service without a poison queue, Retry and Timeout.
 func (s *shop) openOrdinary(opts ...inbox.Option) {
 	s.t.Helper()
+	s.isOrdinary = true
 	s.open(opts...)
-	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.ib.Middleware}
 }
 
 // openWithoutTxTimeout is open for a service that keeps the deadlock watch.
@@ -109,6 +110,10 @@ func (s *shop) openWithoutTxTimeout(opts ...inbox.Option) {
 	s.timeout = middleware.Timeout(require.Patience)
 	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.retry, s.ib.Middleware, s.timeout}
 	s.router.AddPlugin(s.ib.Plugin)
+
+	if s.isOrdinary {
+		s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.ib.Middleware}
+	}
 }
 
 // start runs the router with h as the handler "billing".

@@ -27,6 +27,7 @@ var packages = map[string]string{
 	"crc32":      "hash/crc32",
 	"errors":     "errors",
 	"fmt":        "fmt",
+	"kafkago":    "github.com/segmentio/kafka-go",
 	"log":        "log",
 	"http":       "net/http",
 	"slog":       "log/slog",

@@ -1,0 +1,135 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestImmediateTransactionsOnSQLite(t *testing.T) {
+	t.Parallel()
+
+	followInBothWirings(t, []remedy{{
+		name:    "a request that reads and then writes",
+		page:    "docs/databases.md",
+		quotes:  []string{"_pragma=busy_timeout(5000)&_txlock=immediate"},
+		engines: []testdb.Engine{testdb.SQLite},
+		run:     readAndWriteBesideAnEvent,
+		problem: "locked: true, map[0:1]",
+		want:    "locked: false, map[0:1 request:1]",
+	}, {
+		name:    "a request that only reads",
+		page:    "docs/databases.md",
+		quotes:  []string{"Begin a transaction that only reads with `sql.TxOptions{ReadOnly: true}`."},
+		engines: []testdb.Engine{testdb.SQLite},
+		run:     readBesideAHandler,
+		problem: "succeeded: false",
+		want:    "succeeded: true",
+	}, {
+		name:    "a patient readiness probe",
+		page:    "docs/databases.md",
+		quotes:  []string{"Give a readiness probe more time than your slowest handler."},
+		engines: []testdb.Engine{testdb.SQLite},
+		run:     probeBesideAHandler,
+		problem: "ready: false",
+		want:    "ready: true",
+	}})
+}
+
+// shortLockWait is how long a test lets a call wait for a lock that the call cannot get.
+const shortLockWait = 200 * time.Millisecond
+
+func (s *shop) lockImmediately() {
+	s.pool = testdb.Reopen(s.t, s.db.Engine, s.db.DSN+"&_txlock=immediate", s.db.Schema)
+}
+
+// readAndWriteBesideAnEvent lets an event commit between the request's two statements, unless the request locks it out.
+func readAndWriteBesideAnEvent(t *testing.T, s *shop) string {
+	order, pause := newOrder(0), require.Patience
+	if s.follows {
+		pause = shortLockWait
+
+		s.lockImmediately()
+	}
+
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
+	s.run()
+
+	err := s.inLayersTx(t.Context(), nil, func(tx *sql.Tx) error {
+		err := tx.QueryRow("SELECT count(*) FROM effects").Scan(new(int))
+		s.source <- order
+
+		select {
+		case <-order.Acked():
+		case <-time.After(pause):
+		}
+
+		return errors.Join(err, s.pool.WriteEffect(t.Context(), tx, "request"))
+	})
+	require.Await(t, "the ack", order.Acked())
+
+	return fmt.Sprint("locked: ", strings.Contains(fmt.Sprint(err), "database is locked"), ", ", s.db.Effects(t))
+}
+
+// holdTheWriteLock starts a handler, which ends with release or with the test.
+func (s *shop) holdTheWriteLock() (release func()) {
+	entered := make(chan struct{})
+	held, release := context.WithCancel(s.t.Context())
+
+	s.lockImmediately()
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		close(entered)
+		<-held.Done()
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.source <- newOrder(0)
+
+	require.Await(s.t, "the handler", entered)
+
+	return release
+}
+
+func readBesideAHandler(t *testing.T, s *shop) string {
+	defer s.holdTheWriteLock()()
+
+	limit := shortLockWait
+	if s.follows {
+		limit = require.Patience
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+
+	err := s.inLayersTx(ctx, &sql.TxOptions{ReadOnly: s.follows}, func(tx *sql.Tx) error {
+		return tx.QueryRow("SELECT count(*) FROM effects").Scan(new(int))
+	})
+
+	return fmt.Sprint("succeeded: ", err == nil)
+}
+
+func probeBesideAHandler(t *testing.T, s *shop) string {
+	release, limit := s.holdTheWriteLock(), shortLockWait
+	if s.follows {
+		limit = require.Patience
+
+		time.AfterFunc(shortLockWait, release)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+
+	return fmt.Sprint("ready: ", s.ib.Ready(ctx) == nil)
+}

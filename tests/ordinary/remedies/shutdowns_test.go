@@ -1,0 +1,161 @@
+package remedies_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestShutdowns(t *testing.T) {
+	t.Parallel()
+
+	followInBothWirings(t, []remedy{{
+		name:    "a wrapped GoChannel without FailuresOnly",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Leave out `FailuresOnly`, or a shutdown loses waiting events."},
+		run:     stopBehindAWrappedGoChannel,
+		problem: "all handled: false",
+		want:    "all handled: true",
+	}, {
+		name:    "a duplicate that waits for a hung instance",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"`WithTxTimeout` ends that wait, and no event is lost or doubled."},
+		engines: testdb.Servers,
+		run:     stopBehindAHungInstance,
+		want:    "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "a broker publisher for each handler",
+		page:    "docs/legacy.md",
+		quotes:  []string{"Give each handler its own broker publisher."},
+		run:     stopOneOfTwoHandlers,
+		problem: "the other handler can publish: false",
+		want:    "the other handler can publish: true",
+	}})
+}
+
+// stopBehindAWrappedGoChannel stops a router whose backlog outlasts the grace period of 3 s.
+func stopBehindAWrappedGoChannel(t *testing.T, s *shop) string {
+	const backlog = 40
+
+	type bus struct{ *gochannel.GoChannel }
+
+	var arrived, answered atomic.Int32
+
+	s.pool.SetMaxOpenConns(1)
+	s.open()
+	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			arrived.Add(1)
+			defer answered.Add(1)
+
+			return h(msg)
+		}
+	})
+
+	if s.follows {
+		s.middlewares = s.middlewares[1:]
+		if !s.isOrdinary {
+			s.router.AddMiddleware(s.poisonQueue)
+		}
+	}
+
+	wrapped := bus{gochannel.NewGoChannel(gochannel.Config{}, nil)}
+	s.router.AddConsumerHandler("billing", "orders", wrapped, func(msg *message.Message) error {
+		<-time.After(120 * time.Millisecond)
+
+		return s.charge(msg)
+	})
+	stop := s.run()
+
+	for number := range backlog {
+		require.OK(t, wrapped.Publish("orders", newOrder(number)))
+	}
+
+	require.Eventually(t, "the backlog waits in the router", func() bool { return arrived.Load() == backlog })
+	stop()
+	require.Eventually(t, "all deliveries have ended", func() bool { return answered.Load() >= backlog })
+
+	return fmt.Sprint("all handled: ", s.db.Count(t, "effects") == backlog)
+}
+
+func stopBehindAHungInstance(t *testing.T, s *shop) string {
+	const limit = 5 * time.Second // longer than the grace period
+
+	order, entered := newOrder(0), make(chan struct{})
+
+	hang, release := context.WithCancel(t.Context())
+	defer release()
+
+	hung := newShop(t, s.db, true)
+	hung.openOrdinary()
+	hung.start(func(msg *message.Message) error {
+		close(entered)
+		<-hang.Done()
+
+		return errors.Join(hung.charge(msg), hang.Err())
+	})
+	hung.source <- order.Copy()
+
+	require.Await(t, "the hung handler", entered)
+
+	subscription, unsubscribe := context.WithCancel(t.Context())
+	defer unsubscribe()
+
+	duplicate := order.Copy()
+	duplicate.SetContext(subscription)
+
+	s.open(inbox.WithTxTimeout(limit))
+	stop, began := s.start(s.charge), time.Now()
+	s.source <- duplicate
+
+	s.db.AwaitLock(t, "%"+s.db.Schema+"%")
+	unsubscribe()
+	stop()
+	require.Await(t, "the duplicate's nack", duplicate.Nacked())
+	require.Equal(t, "the wait has lasted until the limit", time.Since(began) >= limit, true)
+	release()
+
+	next := newShop(t, s.db, true)
+	next.open()
+	next.start(next.charge)
+	next.deliver(order, order)
+
+	return s.summary()
+}
+
+func stopOneOfTwoHandlers(t *testing.T, s *shop) string {
+	s.open()
+
+	client := running.NewPubSub(t)
+	add := func(name string) (*message.Handler, message.Publisher) {
+		if s.follows {
+			client = running.NewPubSub(t)
+		}
+
+		wrapped, err := s.ib.Publisher(name, client)
+		require.OK(t, err)
+
+		return s.router.AddHandler(name, "orders", running.NewBroker(), "receipts", wrapped, message.PassthroughHandler), wrapped
+	}
+
+	billing, _ := add("billing")
+	_, shipping := add("shipping")
+
+	s.run()
+	billing.Stop()
+	require.Await(t, "the handler's end", billing.Stopped())
+
+	return fmt.Sprint("the other handler can publish: ", shipping.Publish("receipts", message.NewMessage(watermill.NewULID(), nil)) == nil)
+}
