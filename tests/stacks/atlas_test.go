@@ -2,6 +2,7 @@ package stacks_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"ariga.io/atlas/sql/migrate"
@@ -34,7 +35,9 @@ func TestAtlasAppliesADeclaredSchema(t *testing.T) {
 		"and takes a plain name for a schema": {exclude: []string{"inbox", "inbox_*"}, wholeDatabase: true, charges: 2},
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL, testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
-			atlas, err := atlasDrivers[db.Engine](db.DB)
+			own := testdb.Reopen(t, db.Engine, strings.Replace(db.DSN, ",ANSI_QUOTES", "", 1), db.Schema) // Atlas fails in that mode
+
+			atlas, err := atlasDrivers[db.Engine](own.DB)
 			require.OK(t, err)
 
 			inspect := func() *schema.Schema {

@@ -288,7 +288,9 @@ func TestMigrate(t *testing.T) {
 		requireLine(t, complaint, "no inbox", "inbocks", "--table") // since there are others
 
 		s.Exec(t, "DELETE FROM "+s.Table("inbox_migrations"))
-		_, complaint = s.run(t, failed, "status")
+		c = s.command("status")
+		c.Args[len(c.Args)-1] = strings.TrimPrefix(s.Inbox(), "main.") // as the command lists it
+		_, complaint = run(t, c, failed)
 		requireLine(t, complaint, "have version 0", "run inbox migrate")
 		s.run(t, done, "migrate")
 		s.run(t, done, "status")

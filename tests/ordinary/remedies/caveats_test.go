@@ -40,7 +40,7 @@ func TestCaveatsOfRemedies(t *testing.T) {
 		want:    "all charged: true",
 	}, {
 		name:    "accepting a row that the cache does not know yet",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"so let its INSERT accept an existing row."},
 		run:     ensureACustomerTwice,
 		problem: "0 effects, 0 repeated, 8 poisoned",

@@ -35,9 +35,9 @@ func TestImmediateTransactionsOnSQLite(t *testing.T) {
 		problem: "succeeded: false",
 		want:    "succeeded: true",
 	}, {
-		name:    "a patient readiness probe",
+		name:    "a second inbox for the readiness probe",
 		page:    "docs/databases.md",
-		quotes:  []string{"Give a readiness probe more time than your slowest handler."},
+		quotes:  []string{"For the probe, call `Ready` on a second inbox"},
 		engines: []testdb.Engine{testdb.SQLite},
 		run:     probeBesideAHandler,
 		problem: "ready: false",
@@ -121,15 +121,15 @@ func readBesideAHandler(t *testing.T, s *shop) string {
 }
 
 func probeBesideAHandler(t *testing.T, s *shop) string {
-	release, limit := s.holdTheWriteLock(), shortLockWait
-	if s.follows {
-		limit = require.Patience
+	defer s.holdTheWriteLock()()
 
-		time.AfterFunc(shortLockWait, release)
+	probed, limit := s.ib, shortLockWait
+	if s.follows {
+		probed, limit = s.db.NewUnmigrated(t), require.Patience
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 
-	return fmt.Sprint("ready: ", s.ib.Ready(ctx) == nil)
+	return fmt.Sprint("ready: ", probed.Ready(ctx) == nil)
 }

@@ -67,7 +67,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    "8 saved, 8 published",
 	}, {
 		name:    "filling a cache after the commit",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"If a cache changes this way"},
 		run:     guideFilledCache,
 		problem: "0 effects, 0 repeated, 0 poisoned",

@@ -36,12 +36,19 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 		problem: "[0 rows and 0 messages], map[0:1 word:1]",
 		want:    "[1 rows and 1 messages 2 rows and 2 messages], map[0:1 word:2]",
 	}, {
-		name:    "using the clock's time",
+		name:    "using the statement's time",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Use `clock_timestamp()` if you compare these times."},
+		quotes:  []string{"Use `statement_timestamp()` if you compare these times."},
 		engines: []testdb.Engine{testdb.PQ},
-		run:     findNewPosts,
+		run:     func(t *testing.T, s *shop) string { return findNewPosts(t, s, "statement_timestamp()") },
 		problem: "0 new posts",
+		want:    "1 new posts",
+	}, {
+		name:    "using the clock's time",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"`clock_timestamp()` also works"},
+		engines: []testdb.Engine{testdb.PQ},
+		run:     func(t *testing.T, s *shop) string { return findNewPosts(t, s, "clock_timestamp()") },
 		want:    "1 new posts",
 	}, {
 		name:    "joining a library that drops the context", // tests/stacks runs watermill-sql v3
@@ -67,7 +74,7 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 	}, {
 		name:    "a derived id for each item",
 		page:    "docs/id-formats.md",
-		quotes:  []string{"it must derive each id from the shared UUID and the item"},
+		quotes:  []string{"it must derive each id from the shared UUID and the item's position"},
 		run:     publishItemsTwice,
 		problem: "3 effects, 3 repeated, 0 poisoned",
 		want:    "3 effects, 0 repeated, 0 poisoned",
@@ -149,12 +156,12 @@ func streamAnAnswer(t *testing.T, s *shop) string {
 	return fmt.Sprint(visible, ", ", s.db.Effects(t))
 }
 
-func findNewPosts(t *testing.T, s *shop) string {
+func findNewPosts(t *testing.T, s *shop, function string) string {
 	found, posts := 0, s.db.Table("posts")
 	s.db.Exec(t, "CREATE TABLE "+posts+" (created_at timestamptz DEFAULT current_timestamp)")
 
 	if s.follows {
-		s.db.Exec(t, "ALTER TABLE "+posts+" ALTER created_at SET DEFAULT clock_timestamp()")
+		s.db.Exec(t, "ALTER TABLE "+posts+" ALTER created_at SET DEFAULT "+function)
 	}
 
 	s.open()

@@ -57,7 +57,7 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 		want:    "revoked: true",
 	}, {
 		name:    "deleting a cached value",
-		page:    "docs/getting-started.md",
+		page:    "docs/rare-cases.md",
 		quotes:  []string{"delete a cached value instead of overwriting it"},
 		run:     cacheBesideARequest,
 		problem: "map[balance:1]",
