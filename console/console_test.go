@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 // site is a console on a server, and the inbox that it shows.
 type site struct {
 	*inbox.Inbox
+	db      *sql.DB
 	address string // of the console, with a slash at the end
 }
 
@@ -41,7 +42,7 @@ type site struct {
 func open(t *testing.T, opts ...console.Option) *site {
 	t.Helper()
 
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)&_txlock=immediate")
 	requireOK(t, err)
 	t.Cleanup(func() { requireOK(t, db.Close()) })
 
@@ -63,7 +64,7 @@ func open(t *testing.T, opts ...console.Option) *site {
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 
-	return &site{ib, server.URL + "/ops/inbox/"}
+	return &site{ib, db, server.URL + "/ops/inbox/"}
 }
 
 // handle has an event processed.
@@ -373,7 +374,7 @@ func TestHostileTexts(t *testing.T) {
 
 			visited[address] = true
 
-			there := &site{s.Inbox, address}
+			there := &site{Inbox: s.Inbox, address: address}
 			status, body, response := there.request(t, http.MethodGet, "", nil, mayChange.Clone())
 
 			if status != http.StatusOK && status != http.StatusMethodNotAllowed { // which is what forms get

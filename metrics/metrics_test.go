@@ -37,7 +37,7 @@ type service struct {
 func newService(t *testing.T, opts ...metrics.Option) *service {
 	t.Helper()
 
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)&_txlock=immediate")
 	requireOK(t, err)
 	t.Cleanup(func() { requireOK(t, db.Close()) })
 

@@ -58,7 +58,7 @@ func newService(t *testing.T, opts ...inbox.Option) *service {
 	s.Telemetry, err = otelinbox.New(otelinbox.WithTracerProvider(tracers), otelinbox.WithMeterProvider(meters))
 	requireOK(t, err)
 
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)&_txlock=immediate")
 	requireOK(t, err)
 	t.Cleanup(func() { requireOK(t, db.Close()) })
 

@@ -115,7 +115,7 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 	})
 
 	compare(t, comparison{
-		name: "still serves reads", engines: testdb.All,
+		name: "still serves reads", engines: testdb.All, withoutTxLock: true,
 		run: func(t *testing.T, s *service) {
 			s.before = func(*instance) message.HandlerMiddleware { return inTransaction(s.pool, bareTx) }
 			s.start(t, func(ctx context.Context, in *instance, _ int) error {
@@ -131,7 +131,7 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.All, "fails on ib.DB with an error that names the order", func(t *testing.T, db *testdb.DB) {
-		r, ib, log := newJoinedRepository(t, db)
+		r, ib, log := newJoinedRepository(t, db.WithoutTxLock(t))
 		handler := inTransaction(r, bareTx)(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return nil, bookInContextTx(msg.Context(), &instance{repo: r}, 0)
 		}))
@@ -140,6 +140,34 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 		require.ErrorNames(t, err, "add the middleware that begins it after ib.Middleware")
 		require.Equal(t, "records", db.Count(t, "inbox"), 0)
 		log.RequireWarnings(t, outerTxWarning)
+	})
+}
+
+// With _txlock=immediate, the middleware's transaction has the write lock for which the inbox waits.
+func TestATransactionBeforeTheInboxStallsSQLite(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "and the log names the middleware", func(t *testing.T, db *testdb.DB) {
+		db = db.WithBusyTimeout(t, time.Millisecond)
+		db.SetDuration(t, "MaxProbeBackoff", 4*time.Millisecond)
+
+		r, ib, log := newJoinedRepository(t, db)
+		handler := inTransaction(r, bareTx)(ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil }))
+
+		ctx, shutDown := context.WithCancel(t.Context())
+		defer shutDown()
+
+		ended := make(chan error, 1)
+
+		go func() {
+			_, err := handler(message.NewMessageWithContext(ctx, "1", nil))
+			ended <- err
+		}()
+
+		require.Eventually(t, "the log line", func() bool { return log.Count("a middleware before ib.Middleware") > 0 })
+		require.Equal(t, "records", db.Count(t, "inbox"), 0)
+		shutDown()
+		require.Equal(t, "the delivery has failed", require.Await(t, "the end of the delivery", ended) != nil, true)
 	})
 }
 

@@ -28,6 +28,8 @@ type comparison struct {
 	rows    string                         // the query for outcome.Rows
 	want    outcome
 
+	withoutTxLock bool // the service cannot have SQLite's _txlock=immediate, as the manual says
+
 	// What the inbox may add to the outcome: a text of each warning, and repeated calls to other services.
 	warnings    []string
 	repetitions int
@@ -59,6 +61,10 @@ func compare(t *testing.T, c comparison) {
 			options := c.options
 			if m == adopted && db.Engine != testdb.SQLite { // the batches keep the deadlock watch, so both forms run
 				options = append([]inbox.Option{inbox.WithTxTimeout(require.Patience + 10*time.Second)}, options...)
+			}
+
+			if c.withoutTxLock {
+				db = db.WithoutTxLock(t)
 			}
 
 			s := newService(t, db, m, options...)

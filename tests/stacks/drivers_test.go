@@ -47,6 +47,8 @@ func serveDay(t *testing.T, s *fixture.Shop, h message.NoPublishHandlerFunc) {
 	s.RequireOnce(t, ids...)
 }
 
+func errorOf[T any](_ T, err error) error { return err }
+
 func TestTheReadmesService(t *testing.T) {
 	t.Parallel()
 
@@ -67,6 +69,16 @@ func TestTheReadmesService(t *testing.T) {
 
 				if _, err := s.Inbox.DB().ExecContext(ctx, "INSERT INTO "+s.Table("customers")+" VALUES (1)"); err == nil {
 					return errors.New("no unique violation")
+				}
+
+				// On SQLite, the handler has the write lock, which neither of these may ask for.
+				onPool, err := s.Inbox.DB().BeginTx(inbox.WithoutTx(ctx), nil)
+				if err != nil {
+					return err
+				}
+
+				if err := errors.Join(onPool.Commit(), errorOf(s.Inbox.Stats(t.Context()))); err != nil {
+					return err
 				}
 
 				tx, err := s.Inbox.DB().BeginTx(ctx, nil)

@@ -89,6 +89,14 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn Test) {
 
 				fn(t, OpenWithEffects(t, engine))
 			})
+
+			if engine == SQLite && repeatsWithoutTxLock {
+				t.Run(engine.Name+"_without_txlock", func(t *testing.T) {
+					t.Parallel()
+
+					fn(t, OpenWithEffects(t, engine).WithoutTxLock(t))
+				})
+			}
 		}
 	})
 }

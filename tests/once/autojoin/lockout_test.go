@@ -24,7 +24,7 @@ func TestAGoroutineThatItsHandlerLocksOutIsNamed(t *testing.T) {
 		"in Begin": func(db *sql.DB, _ string) error { return errorOf(db.Begin()) },
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
-			db = testdb.Reopen(t, db.Engine, strings.Replace(db.DSN, "busy_timeout(10000)", "busy_timeout(100)&_txlock=immediate", 1), db.Schema)
+			db = db.WithBusyTimeout(t, 100*time.Millisecond)
 			db.SetDuration(t, "Bypass", time.Millisecond)
 
 			s := newService(t, db)

@@ -36,10 +36,15 @@ func deliverTogether(n int, ib *inbox.Inbox, h message.HandlerFunc, id string) e
 	return errors.Join(errs...)
 }
 
-// awaitClaim returns when n claims have been sent and not answered.
+// awaitClaim returns when n claims have been sent and not answered. With _txlock=immediate, a claim already waits in its BEGIN.
 func awaitClaim(t testing.TB, db *testdb.DB, spy *spy, n int) {
 	t.Helper()
-	require.Eventually(t, "claims wait", func() bool { return spy.running("INSERT INTO "+withStandardQuotes(db.Table("inbox"))) == n })
+	waiting := "INSERT INTO " + withStandardQuotes(db.Table("inbox"))
+	if db.HasTxLock() {
+		waiting = "BEGIN"
+	}
+
+	require.Eventually(t, "claims wait", func() bool { return spy.running(waiting) == n })
 }
 
 // gate is a handler that waits, inside of its transaction, until the test says what it returns.

@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestMain(m *testing.M) {
+	testdb.RepeatWithoutTxLock() // many services have no such setting
 	leaks.Verify(m)
 }

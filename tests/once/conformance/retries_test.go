@@ -5,10 +5,10 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -241,18 +241,14 @@ func TestRetries(t *testing.T) {
 	})
 
 	testdb.ForEach(t, sqliteOnly, "the attempt is repeated if SQLite is busy", func(t *testing.T, db *testdb.DB) {
-		impatient, err := sql.Open(db.Engine.Driver, strings.ReplaceAll(db.DSN, "busy_timeout(10000)", "busy_timeout(20)"))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, impatient.Close()) })
+		newInbox(t, db)
 
 		other, err := db.BeginTx(context.Background(), nil)
 		require.OK(t, err)
 
 		var release sync.Once
 
-		newInbox(t, db)
-
-		ib, err := inbox.New(impatient, inbox.SQLite, inbox.WithTable(db.Inbox()), fixture.Consumer(billing), inbox.WithHooks(inbox.Hooks{
+		ib, err := inbox.New(db.WithBusyTimeout(t, 20*time.Millisecond).DB, inbox.SQLite, inbox.WithTable(db.Inbox()), fixture.Consumer(billing), inbox.WithHooks(inbox.Hooks{
 			Retried: func(context.Context, inbox.Event, error) { release.Do(func() { require.OK(t, other.Commit()) }) },
 		}))
 		require.OK(t, err)

@@ -15,7 +15,7 @@ func TestWithLockTimeout(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "a concurrent duplicate gives up", func(t *testing.T, db *testdb.DB) {
-		hasty := newInbox(t, db, inbox.WithLockTimeout(50*time.Millisecond))
+		hasty := newInbox(t, db.WithoutTxLock(t), inbox.WithLockTimeout(50*time.Millisecond))
 		release := blockInHandler(t, newInbox(t, db), "e1")
 		duplicate := make(chan error, 1)
 

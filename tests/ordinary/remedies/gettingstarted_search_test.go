@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -88,7 +87,7 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 
 // beImpatient shortens SQLite's wait for the write lock.
 func (s *shop) beImpatient() {
-	s.pool = testdb.Reopen(s.t, s.db.Engine, strings.Replace(s.db.DSN, "busy_timeout(10000)", "busy_timeout(50)", 1), s.db.Schema)
+	s.pool = s.db.WithBusyTimeout(s.t, 50*time.Millisecond)
 
 	if !s.follows {
 		s.pool.SetDuration(s.t, "Bypass", 10*time.Millisecond) // after which a handler counts as slow

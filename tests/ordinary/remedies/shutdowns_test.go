@@ -22,10 +22,30 @@ func TestShutdowns(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:    "a wrapped GoChannel without FailuresOnly",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"Leave out `FailuresOnly`, or a shutdown loses waiting events."},
-		run:     stopBehindAWrappedGoChannel,
+		name:   "a wrapped GoChannel without FailuresOnly",
+		page:   "docs/getting-started.md",
+		quotes: []string{"Leave out `FailuresOnly`, or a shutdown loses waiting events."},
+		run: func(t *testing.T, s *shop) string {
+			s.pool.SetMaxOpenConns(1)
+
+			return stopBehindAWrappedGoChannel(t, s, s.follows)
+		},
+		problem: "all handled: false",
+		want:    "all handled: true",
+	}, {
+		name:    "a wrapped GoChannel on an unlimited pool of SQLite",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"On SQLite, you also need `_txlock=immediate`"},
+		engines: []testdb.Engine{testdb.SQLite},
+		run: func(t *testing.T, s *shop) string {
+			s.pool.SetMaxOpenConns(0)
+
+			if !s.follows {
+				s.pool = s.db.WithoutTxLock(t)
+			}
+
+			return stopBehindAWrappedGoChannel(t, s, true)
+		},
 		problem: "all handled: false",
 		want:    "all handled: true",
 	}, {
@@ -46,14 +66,13 @@ func TestShutdowns(t *testing.T) {
 }
 
 // stopBehindAWrappedGoChannel stops a router whose backlog outlasts the grace period of 3 s.
-func stopBehindAWrappedGoChannel(t *testing.T, s *shop) string {
+func stopBehindAWrappedGoChannel(t *testing.T, s *shop, withoutFailuresOnly bool) string {
 	const backlog = 40
 
 	type bus struct{ *gochannel.GoChannel }
 
 	var arrived, answered atomic.Int32
 
-	s.pool.SetMaxOpenConns(1)
 	s.open()
 	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {
@@ -64,7 +83,7 @@ func stopBehindAWrappedGoChannel(t *testing.T, s *shop) string {
 		}
 	})
 
-	if s.follows {
+	if withoutFailuresOnly {
 		s.middlewares = s.middlewares[1:]
 		if !s.isOrdinary {
 			s.router.AddMiddleware(s.poisonQueue)
