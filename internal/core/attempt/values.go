@@ -10,7 +10,13 @@ func KeepValues(ctx, handlerCtx context.Context) context.Context {
 	return keptValues{Context: ctx, values: handlerCtx, derived: derived}
 }
 
-// keptValues is the result of KeepValues. It looks a key up in the handler's context, and falls back on Context.
+// Revive returns a context with the values of ended, and with the position, the deadline and the cancellation of live.
+func Revive(ended, live context.Context) context.Context {
+	return keptValues{Context: live, values: ended, derived: true}
+}
+
+// keptValues is the result of KeepValues and Revive. It looks a key up in the handler's context, and falls back on
+// Context.
 type keptValues struct {
 	context.Context
 	values context.Context // the handler's context

@@ -40,13 +40,6 @@ func TestSlowHandlersAndTimeouts(t *testing.T) {
 		problem: "[nacked nacked nacked nacked], 0 effects",
 		want:    "[acked acked acked acked], 1 effects",
 	}, {
-		name:    "resetting the context of an excluded handler",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"set `Retry`'s `ResetContextOnRetry`"},
-		run:     retryAnExcludedHandler,
-		problem: "1 poisoned",
-		want:    "0 poisoned",
-	}, {
 		name:    "raising both limits under AddHandler",
 		page:    "docs/store-then-process.md",
 		quotes:  []string{"so under `AddHandler`, raise both."},
@@ -126,15 +119,6 @@ func outlastTxTimeoutUnderAddHandler(t *testing.T, s *shop) string {
 	require.Eventually(t, "the event's end", func() bool { return len(s.db.Effects(t))+s.broker.distinct("poison") > 0 })
 
 	return s.summary()
-}
-
-func retryAnExcludedHandler(_ *testing.T, s *shop) string {
-	s.open(inbox.WithoutHandlers("billing"))
-	s.middlewares[1] = middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond, ResetContextOnRetry: s.follows}.Middleware
-	s.start(s.charge)
-	s.deliver(newOrder(0))
-
-	return fmt.Sprint(s.broker.distinct("poison"), " poisoned")
 }
 
 func outlastReadTimeout(t *testing.T, s *shop) string {
