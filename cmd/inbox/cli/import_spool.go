@@ -89,8 +89,14 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 		text = file
 	}
 
+	var list headerHint
+
 	r := idReader{
-		add:        add,
+		add: func(id string) error {
+			list.note(id)
+
+			return add(id)
+		},
 		findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) },
 	}
 	r.selects = func(cells []string) (bool, error) { return im.rows.selects(r.header, r.column, cells) }
@@ -99,8 +105,14 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 		r.noHeader = fmt.Errorf("the first %d lines have no header with the column %q", headLines, im.rows.column)
 	}
 
-	if err := r.read(text); err != nil || r.header == nil {
+	if err := r.read(text); err != nil {
 		return "", err
+	}
+
+	if r.header == nil {
+		list.warn(im.err)
+
+		return "", nil
 	}
 
 	if r.titles > 0 {

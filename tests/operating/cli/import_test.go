@@ -45,6 +45,35 @@ func TestImport(t *testing.T) {
 		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "names an unknown header", func(t *testing.T, db *testdb.DB) {
+		const (
+			uuid = "0B1E6679-7425-40DE-944B-E07FC1F900AA\n"
+			ulid = "01arz3ndektsv4rrffq69g5fav\n"
+		)
+
+		s := newStation(t, db)
+
+		for text, warns := range map[string]bool{
+			"idempotency_key\n" + uuid:                                 true,
+			"idempotency_key\n" + ulid + uuid:                          true,
+			"\ufeff\"idempotency_key\"\r\n---\r\n" + ulid + "(1 row)":  true,
+			"idempotency_key\n" + uuid + "idempotency_key\n" + ulid:    true,
+			"idempotency_key\n" + strings.Repeat(uuid, 5000) + "ord-1": false,
+			"order-1\n":            false,
+			"order-1\norder-2":     false,
+			ulid + uuid:            false,
+			"event_id\na\n" + uuid: false,
+		} {
+			_, warning := s.run(t, done, importing(writeFile(t, text), "--dry-run")...)
+			require.Equal(t, "the warning "+warning, strings.Contains(warning, `--column "idempotency_key"`), warns)
+			require.Equal(t, "the warning "+warning, strings.Contains(warning, "first line"), warns)
+		}
+
+		out, warning := s.run(t, done, importing(writeFile(t, "idempotency_key\n"+uuid), "--column", "idempotency_key")...)
+		requireLine(t, out, "1 ids imported")
+		require.Equal(t, "the warning "+warning, strings.Contains(warning, "first line"), false)
+	})
+
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "reads files as people save them", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 
