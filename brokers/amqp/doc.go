@@ -69,6 +69,11 @@
 // If a message stays unacked for longer than the server's consumer_timeout, 30 minutes by default, the server closes
 // the channel or, since RabbitMQ 4.3, cancels the consumer. The subscriber then consumes on a new channel.
 //
+// Since RabbitMQ 4.3, only quorum queues have that timeout, and it breaks the order across instances. A preset with
+// [WithOrderingKey] therefore raises it to almost 25 days, whatever the server, a policy or the queue sets, unless it
+// finds that the queue lacks x-single-active-consumer. A hung instance then keeps its messages until it is stopped.
+// With [NewSubscriber], set x-consumer-timeout to 2147483647 in Config.Consume.Arguments.
+//
 // # Producers that do not use Watermill
 //
 // Watermill's marshaler takes a message's UUID from a header that its own publisher sets, so messages of other

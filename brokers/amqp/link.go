@@ -30,12 +30,26 @@ func (c *consumer) open(ctx context.Context) (link, error) {
 		c.topology.logWeaknesses()
 	}
 
+	if c.isPreset() && c.topology.limits.Load().liftsTimeout {
+		l, err := c.openWith(ctx, amqp.Table{consumerTimeoutArg: longestTimeout})
+
+		// The queue's type may be unknown. A classic queue refuses the argument, and has no timeout.
+		if !hasCode(err, amqp.PreconditionFailed) {
+			return l, err
+		}
+	}
+
+	return c.openWith(ctx, c.config.Consume.Arguments)
+}
+
+// openWith starts consuming on a new channel, with these consumer arguments.
+func (c *consumer) openWith(ctx context.Context, arguments amqp.Table) (link, error) {
 	channel, err := c.connection.channel(ctx)
 	if err != nil {
 		return link{}, err
 	}
 
-	l, err := c.startOn(channel)
+	l, err := c.startOn(channel, arguments)
 	if err != nil {
 		_ = channel.Close()
 	}
@@ -43,7 +57,7 @@ func (c *consumer) open(ctx context.Context) (link, error) {
 	return l, err
 }
 
-func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
+func (c *consumer) startOn(channel *amqp.Channel, arguments amqp.Table) (l link, err error) {
 	if !c.isPreset() {
 		// Declare on the consuming channel, which remembers a queue name that the server chose.
 		if err := c.buildConfigured(channel); err != nil {
@@ -65,7 +79,7 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	const autoAck = false
 
 	l.deliveries, err = channel.Consume(
-		c.params.QueueName, l.tag, autoAck, consume.Exclusive, consume.NoLocal, consume.NoWait, consume.Arguments)
+		c.params.QueueName, l.tag, autoAck, consume.Exclusive, consume.NoLocal, consume.NoWait, arguments)
 	if err != nil {
 		return link{}, fmt.Errorf("consuming from queue %q: %w", c.params.QueueName, err)
 	}

@@ -13,6 +13,10 @@ const (
 	deadLetterArg    = "x-dead-letter-exchange"
 	deadLetterKeyArg = "x-dead-letter-routing-key"
 
+	consumerTimeoutArg = "x-consumer-timeout"
+	// longestTimeout is almost 25 days, in milliseconds. No value of the argument means "no timeout".
+	longestTimeout = math.MaxInt32
+
 	// defaultLimit is the delivery limit of a quorum queue since RabbitMQ 4.
 	defaultLimit = 20
 	// unreachableLimit is the limit of the preset's queue. It is not -1, which only RabbitMQ 4 takes as "no limit".
@@ -72,6 +76,15 @@ func (q queue) dropsAfter(serverHasDefaultLimit bool) int {
 	default:
 		return defaultLimit
 	}
+}
+
+// mayReorderAtTimeout reports whether the consumer timeout can break an order that the queue otherwise keeps across
+// instances. Since RabbitMQ 4.3, a quorum queue takes back only the overdue messages, and activates the next consumer
+// while the previous consumer still has the others.
+func (q queue) mayReorderAtTimeout(server version) bool {
+	isSingleActiveQuorum := q.is(amqp.QueueTypeQuorum) && q.arguments[amqp.SingleActiveConsumerArg] == true
+
+	return server.isAtLeast(4, 3) && (isSingleActiveQuorum || !q.known())
 }
 
 // weaknesses describes the properties that make the queue less safe than the preset's own queue, and their remedies.

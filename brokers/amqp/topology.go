@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -51,8 +50,9 @@ type topology struct {
 
 // deliveryLimits tells what the server does with a message that keeps failing.
 type deliveryLimits struct {
-	queue      queue // the properties that ensure has found
-	dropsAfter int   // the result of queue.dropsAfter on this server
+	queue        queue // the properties that ensure has found
+	dropsAfter   int   // the result of queue.dropsAfter on this server
+	liftsTimeout bool  // the consumer is ordered, and queue.mayReorderAtTimeout is true on this server
 }
 
 // ensure makes sure that the exchange, the queue and the binding exist, as far as the user's permissions allow.
@@ -91,13 +91,19 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
-	hasDefaultLimit := majorVersion(conn) >= 4
+	server := parseVersion(text(conn.Properties["version"]))
+	hasDefaultLimit := server.isAtLeast(4, 0)
+
 	if found.known() {
 		t.queue = found
 		weaknesses = append(weaknesses, found.weaknesses(t.ordered, hasDefaultLimit)...)
 	}
 
-	t.limits.Store(&deliveryLimits{queue: found, dropsAfter: found.dropsAfter(hasDefaultLimit)})
+	t.limits.Store(&deliveryLimits{
+		queue:        found,
+		dropsAfter:   found.dropsAfter(hasDefaultLimit),
+		liftsTimeout: t.ordered && found.mayReorderAtTimeout(server),
+	})
 	t.ensured = true
 	t.weaknesses = strings.Join(weaknesses, "; ")
 
@@ -277,10 +283,17 @@ func declareFanout(name string) func(*amqp.Channel) error {
 	}
 }
 
-// majorVersion returns 0 if the server does not tell its version.
-func majorVersion(conn *amqp.Connection) int {
-	major, _, _ := strings.Cut(text(conn.Properties["version"]), ".")
-	number, _ := strconv.Atoi(major)
+// version is a server's release series. It is zero if the server does not tell its version.
+type version struct{ major, minor int }
 
-	return number
+func parseVersion(s string) version {
+	var v version
+
+	_, _ = fmt.Sscanf(s, "%d.%d", &v.major, &v.minor) // a missing number stays 0
+
+	return v
+}
+
+func (v version) isAtLeast(major, minor int) bool {
+	return v.major > major || v.major == major && v.minor >= minor
 }

@@ -53,11 +53,13 @@ func TestRabbitMQUsersWithFewPermissions(t *testing.T) {
 	require.OK(t, server.Start(t.Context()))
 
 	for name, test := range map[string]func(*testing.T, *rabbit){
-		"use what exists":             usersUseWhatExists,
-		"learn what is missing":       usersLearnWhatIsMissing,
-		"create with the listed ones": usersCreateWithTheListedPermissions,
-		"wait for a deleted exchange": usersWaitForADeletedExchange,
-		"default queue type":          theDefaultQueueTypeIsAccepted,
+		"use what exists":              usersUseWhatExists,
+		"learn what is missing":        usersLearnWhatIsMissing,
+		"create with the listed ones":  usersCreateWithTheListedPermissions,
+		"wait for a deleted exchange":  usersWaitForADeletedExchange,
+		"default queue type":           theDefaultQueueTypeIsAccepted,
+		"outlast the consumer timeout": usersKeepTheOrderBeyondTheConsumerTimeout,
+		"order a classic queue":        usersOrderAClassicQueue,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -122,6 +124,26 @@ func usersWaitForADeletedExchange(t *testing.T, r *rabbit) {
 	awaitReady(t, sub)
 	r.publish("m")
 	requireNext(t, messages, "m")
+}
+
+// The user cannot read the queue's type.
+func usersKeepTheOrderBeyondTheConsumerTimeout(t *testing.T, r *rabbit) {
+	r.provision(impatientQueue())
+	r.requireOrderOutlastsTimeout(r.orderedInstance(r.urlOf("consumer")), r.orderedInstance(r.urlOf("consumer")))
+}
+
+// Since RabbitMQ 4.3, a classic queue refuses a consumer with x-consumer-timeout.
+func usersOrderAClassicQueue(t *testing.T, r *rabbit) {
+	r.provision(amqp091.Table{"x-single-active-consumer": true})
+
+	for _, user := range []string{"consumer", "creator"} { // only the second user can read the queue's type
+		sub := r.subscriber(r.urlOf(user), oneKey())
+		r.publish(user)
+		requireNext(t, subscribe(t, sub, r.topic), user)
+		require.OK(t, sub.Close())
+	}
+
+	r.log.requireNoErrors(t)
 }
 
 func theDefaultQueueTypeIsAccepted(t *testing.T, r *rabbit) {
