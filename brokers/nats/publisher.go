@@ -3,6 +3,8 @@ package nats
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"sync"
 
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
@@ -11,6 +13,9 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
+
+// poisonReasonKey is Watermill's middleware.ReasonForPoisonedKey. Importing that package would add dependencies.
+const poisonReasonKey = "reason_poisoned"
 
 // Publisher is a Watermill publisher that succeeds only when a JetStream stream has stored the message. It is safe for
 // concurrent use.
@@ -60,6 +65,9 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 
 // Publish sends the messages in order, and waits up to 5 s for each to be acknowledged. After an error, some of the
 // messages may have been published.
+//
+// A metadata key must be a valid HTTP header name. nats.go 1.52 drops any other key, and 1.56 refuses the message. A
+// poison queue's copy only loses such a key, with either version.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if topic == "" {
 		return fmt.Errorf("nats: %w", errEmptyTopic)
@@ -118,6 +126,11 @@ func (p *Publisher) send(conn *nats.Conn, js nats.JetStreamContext, topic string
 		return err
 	}
 
+	// A refused poison copy would keep its message in the queue for ever.
+	if _, isPoisoned := msg.Metadata[poisonReasonKey]; isPoisoned {
+		maps.DeleteFunc(marshaled.Header, func(key string, _ []string) bool { return !isHeaderName(key) })
+	}
+
 	var ack *nats.PubAck
 
 	stream, known := p.streams.Load(topic)
@@ -130,6 +143,8 @@ func (p *Publisher) send(conn *nats.Conn, js nats.JetStreamContext, topic string
 	switch {
 	case known && errors.Is(err, nats.ErrNoStreamResponse):
 		return fmt.Errorf("stream %q is unavailable, was deleted, or no longer stores the topic: %w", stream, err)
+	case errors.Is(err, nats.ErrBadHeaderMsg):
+		return fmt.Errorf("a metadata key is not a valid HTTP header name: %w", err)
 	case err != nil:
 		return err
 	case !known || stream != ack.Stream:
@@ -137,6 +152,13 @@ func (p *Publisher) send(conn *nats.Conn, js nats.JetStreamContext, topic string
 	}
 
 	return nil
+}
+
+// isHeaderName reports whether nats.go sends a header with this key.
+func isHeaderName(key string) bool {
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r) }
+
+	return key != "" && !strings.ContainsFunc(key, isForbidden)
 }
 
 // sendFirst sends the first message of a topic, and creates the topic's stream if there is none.

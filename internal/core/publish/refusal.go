@@ -17,11 +17,12 @@ func WasRefused(lastError string) bool { return strings.Contains(lastError, ErrR
 
 // refusals matches the errors with which Kafka, RabbitMQ, NATS and their clients refuse a message. Only their texts
 // identify them: several have no code, and the core links no broker's client. An error that does not match counts as an
-// outage, which costs only time. tests/brokers/retries checks the expression against real brokers.
+// outage, which costs only time. tests/brokers/{retries,poisoning} check the expression against real brokers.
 var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`(message|payload|record)( was| is)? too (large|big)`,
 	`(message|payload|header|metadata)\b.* (larger than|exceeds)`,
 	`maximum payload exceeded`,
+	`^nats: message could not decode headers`, // a metadata key is not a valid header name
 	`record has failed the validation`,
 }, "|"))
 

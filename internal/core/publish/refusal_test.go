@@ -13,6 +13,7 @@ func TestMarkRefusal(t *testing.T) {
 		"kafka server: Message was too large, server rejected it to avoid allocation error":                      true,
 		"kafka server: This record has failed the validation on broker and hence will be rejected":               true,
 		"nats: message size exceeds maximum allowed":                                                             true,
+		"nats: message could not decode headers":                                                                 true,
 		"PRECONDITION_FAILED - message size 16777217 is larger than configured max size 16777216":                true,
 		"kafka: client has run out of available brokers to talk to":                                              false,
 		"kafka: error decoding packet: message of length 352518912 too large or too small":                       false, // TLS mismatch
