@@ -24,7 +24,7 @@ type service struct {
 func newService(ctx context.Context, env environment, publisher message.Publisher) service {
 	poisonQueue := must(middleware.PoisonQueue(publisher, topic("poison"))) // keeps the unwrapped publisher
 	timeout := middleware.Timeout(30 * time.Second)
-	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}
+	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
 	router := message.NewDefaultRouter(nil)
 
 	db := must(sql.Open(env.driver, env.dsn))
