@@ -74,10 +74,10 @@ func connectRabbitMQ(t *testing.T) (message.Publisher, message.Subscriber) {
 	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 	config.Publish.ConfirmDelivery = true
 
-	pub, err := wmamqp.NewPublisher(config, nil)
+	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
 	closeLater(t, pub, err)
 
-	sub, err := wmamqp.NewSubscriber(config, nil)
+	sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
 	closeLater(t, sub, err)
 
 	return pub, sub
