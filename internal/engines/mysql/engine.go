@@ -40,6 +40,8 @@ func (Engine) DefaultSchema() string { return "" }
 //   - {now} is the time of the statement, in UTC whatever the session's time zone is.
 //   - {keys}, {numbers} and {events} turn an argument that is a JSON array (see list) into a table r.
 //   - {rows} and {owned} join such a list, of row ids or of lease tokens, with the stored messages p.
+//   - {bounded} begins an UPDATE or DELETE whose rows a list or a false condition bounds. With sql_safe_updates,
+//     MariaDB would refuse it as a scan of a whole table. Only MariaDB reads the comment, which changes no query plan.
 //   - [[...]] encloses a part that only [Sharded] keeps.
 //
 // STRAIGHT_JOIN reads the list first, in its order. Without it, the optimizer may scan a whole table. EXISTS has the
@@ -49,6 +51,7 @@ func (Engine) DefaultSchema() string { return "" }
 // last counted. The statement would then wait for every event that is being handled.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
+	"{bounded}", "/*M! SET STATEMENT sql_safe_updates = 0 FOR */",
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
 	"{numbers}", listTable(`n BIGINT PATH '$[0]'`),
 	"{rows}", listTable(`n BIGINT PATH '$[0]'[[, k CHAR(32) PATH '$[1]']]`)+`

@@ -131,7 +131,7 @@ const (
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
 	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
 		WHERE l.processed_at IS NULL FOR UPDATE`
-	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
+	claimManyLeased = `{bounded} UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		SET l.processed_at = {now}, l.batch = ?`
 )
 
@@ -170,7 +170,7 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 		return err
 	}
 
-	return tx.Run(ctx, `UPDATE {keys}
+	return tx.Run(ctx, `{bounded} UPDATE {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		SET l.processed_at = NULL WHERE l.batch = ?`,
 		sortedKeyList(found), stamp)

@@ -251,7 +251,7 @@ const (
 		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
 	// leaseFetched sets attempts and last_error first: they read the old owner and due_at, and MySQL sets columns one
 	// after another.
-	leaseFetched = `UPDATE {rows}
+	leaseFetched = `{bounded} UPDATE {rows}
 		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
@@ -268,7 +268,7 @@ const (
 	owned               = `SELECT p.key FROM {owned}`
 	lockOwned           = owned + ` FOR UPDATE`
 	lockOwnedUnlessBusy = lockOwned + ` SKIP LOCKED`
-	renew               = `UPDATE {keys}
+	renew               = `{bounded} UPDATE {keys}
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
@@ -324,10 +324,11 @@ func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lo
 }
 
 const (
-	recordFinished = `UPDATE {keys}
+	recordFinished = `{bounded} UPDATE {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		SET l.processed_at = {now} WHERE l.processed_at IS NULL`
-	deletePublished = `DELETE o FROM {keys} STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON o.key = UNHEX(r.k)`
+	deletePublished = `{bounded} DELETE o FROM {keys}
+		STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON o.key = UNHEX(r.k)`
 )
 
 // Finish deletes the messages whose tokens are still valid, records their events as processed, and returns their keys.
@@ -348,7 +349,7 @@ func (e Engine) Finish(
 	return gone, err
 }
 
-const deleteMessages = `DELETE p FROM {keys}
+const deleteMessages = `{bounded} DELETE p FROM {keys}
 	STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
 
 // DeleteMessages deletes stored messages.
@@ -385,7 +386,8 @@ const (
 	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
 		WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
 	// MySQL assigns columns from left to right, so release reads no column after it has set it, and sets due_at last.
-	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
+	release = `{bounded} UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
+		SET p.owner = NULL,
 		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
 		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END,
 		p.rejected = ` + outcome + ` = 'rejected',
@@ -401,7 +403,7 @@ const (
 // into a packet. It allows 16384 bytes for these columns.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx,
-		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
+		`{bounded} UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,

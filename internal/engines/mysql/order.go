@@ -109,7 +109,7 @@ func isKeyBusy(ctx context.Context, tx *store.Tx, first head) (bool, error) {
 const (
 	hasDue = `SELECT true FROM {payloads} AS p FORCE INDEX (turn)
 		WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
-	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
+	makeDue = `{bounded} UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
 // head is the first message of an ordering key, among either its requeued messages or its other messages.
@@ -177,14 +177,14 @@ func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.Orderin
 	}
 
 	return runWithKeys(ctx, tx, found,
-		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+		`{bounded} UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL
 		WHERE p.owner IS NULL`)
 }
 
 // Block makes dead letters block their ordering keys: the keys' other messages then do not become due.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, `UPDATE {keys}
+	return tx.Run(ctx, `{bounded} UPDATE {keys}
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
 		keyList(keys))

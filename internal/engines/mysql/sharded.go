@@ -239,7 +239,7 @@ func (Sharded) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string
 
 	err := tx.ExecEach(ctx, []string{
 		`INSERT INTO {upkeep} (duty) SELECT ` + name + ` FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`,
-		`DELETE u FROM {numbers} STRAIGHT_JOIN {upkeep} AS u FORCE INDEX (PRIMARY) ON u.duty = ` + name,
+		`{bounded} DELETE u FROM {numbers} STRAIGHT_JOIN {upkeep} AS u FORCE INDEX (PRIMARY) ON u.duty = ` + name,
 	}, numberList(locks))
 	if err != nil {
 		return "", err

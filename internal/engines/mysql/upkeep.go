@@ -92,7 +92,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
 		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
-		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
+		`{bounded} DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
 
 	return int64(len(old)), err
 }

@@ -135,8 +135,8 @@ func deleteMessages(w *world, tx *store.Tx) (store.Keys, error) {
 
 // extendLargest enlarges a message, writes a history, and cuts the message down to its last byte.
 func extendLargest(w *world, tx *store.Tx, e event) (bool, error) {
-	require.OK(w.t, tx.Run(w.ctx, "UPDATE {payloads} SET message = REPEAT('m', @@max_allowed_packet - 1000)"))
+	require.OK(w.t, tx.Run(w.ctx, "UPDATE {payloads} SET message = REPEAT('m', @@max_allowed_packet - 1000) LIMIT 1"))
 	require.OK(w.t, w.WriteHistories(w.ctx, tx, []queue.HistoryWrite{{Key: e.key, Keep: math.MaxInt32, Records: []byte("new")}}))
 
-	return false, tx.Run(w.ctx, "UPDATE {payloads} SET message = RIGHT(message, 1)")
+	return false, tx.Run(w.ctx, "UPDATE {payloads} SET message = RIGHT(message, 1) LIMIT 1")
 }

@@ -72,7 +72,13 @@ func open(t *testing.T, e testdb.Engine, opts ...inbox.Option) *database {
 
 	db := testdb.Open(t, e)
 	db.New(t, opts...)
-	s := db.Store(t)
+
+	pool := db
+	if e == testdb.MySQL { // the mode only refuses statements, so a statement that passes with it also passes without it
+		pool = testdb.Reopen(t, e, db.DSN+"&sql_safe_updates=1", db.Schema)
+	}
+
+	s := pool.Store(t)
 
 	return &database{engine: s.Engine.(engine), db: db, store: s}
 }

@@ -36,6 +36,7 @@ func TestSettingsOfTheConnection(t *testing.T) {
 		"latin1":            "&charset=latin1",
 		"German messages":   "&lc_messages=%27de_DE%27",
 		"no autocommit":     "&autocommit=0",
+		"sql_safe_updates":  "&sql_safe_updates=1",
 		"SERIALIZABLE":      "&" + isolation + "=%27SERIALIZABLE%27",
 		"READ COMMITTED":    "&" + isolation + "=%27READ-COMMITTED%27",
 	}
@@ -53,6 +54,33 @@ func TestSettingsOfTheConnection(t *testing.T) {
 			require.Equal(t, "different effects", db.Int(t, "SELECT count(DISTINCT event) FROM effects"), len(everything))
 		})
 	}
+}
+
+func TestSafeUpdateModeRefusesOnlyAHandlersStatements(t *testing.T) {
+	t.Parallel()
+
+	db := open(t)
+	db = testdb.Reopen(t, db.Engine, db.DSN+"&sql_safe_updates=1", db.Schema)
+	db.SetMaxOpenConns(1) // so that the handler's connection has run the inbox's statements
+
+	ib := db.New(t, fixture.Consumer("billing"))
+	publisher, err := ib.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+	require.OK(t, err)
+
+	deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, publisher.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+	}), "e1")
+	require.OK(t, publisher.Close())
+	require.Equal(t, "rows of published outputs", db.Count(t, "inbox_outputs"), 0)
+	require.OK(t, ib.Ready(t.Context()))
+
+	_, err = ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		tx, _ := inbox.TxFromContext(msg.Context())
+		_, err := tx.ExecContext(msg.Context(), "DELETE FROM effects")
+
+		return nil, err
+	})(message.NewMessage("e2", nil))
+	require.ErrorNames(t, err, "safe update mode")
 }
 
 // The inbox's tables have their own character set. A column of JSON_TABLE would otherwise get the database's.
