@@ -104,7 +104,7 @@ func Ensure(ctx context.Context, out io.Writer, names ...string) error {
 		}
 	}
 	if version := os.Getenv(MySQLVersion); version != "" && slices.Contains(names, "mariadb") {
-		if err := installConda(ctx, out, mysqlPackage, version); err != nil {
+		if err := installMySQL(ctx, out, version); err != nil {
 			return fmt.Errorf("installing MySQL %s: %w", version, err)
 		}
 	}

@@ -1,10 +1,10 @@
-# Usage: mariadb_debian.sh SUITE FOLDER
+# Usage: mariadb_debian.sh SUITE FOLDER [mysql]
 #
-# Unpacks the MariaDB server of a Debian release into FOLDER, together with that release's libraries and loader. apt gets its own
-# state, so the machine's packages and lists stay as they are. The two programs have the paths of MariaDB's binary archives.
+# Unpacks the MariaDB or MySQL server of a Debian release into FOLDER, together with that release's libraries and loader. apt gets its
+# own state, so the machine's packages and lists stay as they are. The programs have the paths of the product's binary archives.
 set -eu
 
-suite=$1 folder=$2
+suite=$1 folder=$2 product=${3:-mariadb}
 work=$(mktemp -d "$folder.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 cd "$work"
@@ -19,19 +19,20 @@ private_apt() {
 }
 
 private_apt update --error-on=any
-private_apt install --download-only --no-install-recommends mariadb-server-core
+private_apt install --download-only --no-install-recommends "$product-server-core"
 for package in archives/*.deb; do dpkg-deb -x "$package" server; done
 ln -s usr/share server/share
+ln -s usr/lib server/lib
 
-cat >server/bin/mariadbd <<'END'
+cat >"server/bin/${product}d" <<'END'
 #!/bin/sh
 usr=$(dirname "$0")/../usr
 libraries=$usr/lib/$(uname -m)-linux-gnu
-exec "$libraries"/ld-linux-*.so.? --library-path "$libraries" "$usr/sbin/mariadbd" "$@"
+exec "$libraries"/ld-linux-*.so.? --library-path "$libraries" "$usr/sbin/$(basename "$0")" "$@"
 END
 
-# Debian's own script would run its programs with the machine's loader.
-cat >server/scripts/mariadb-install-db <<'END'
+# Debian's own script would run its programs with the machine's loader. MySQL needs no script, because its server creates the tables.
+[ "$product" = mysql ] || cat >server/scripts/mariadb-install-db <<'END'
 #!/bin/sh
 set -eu
 base=$(dirname "$0")/..
@@ -51,5 +52,5 @@ done
 } | "$base/bin/mariadbd" "$@" --bootstrap
 END
 
-chmod +x server/bin/mariadbd server/scripts/mariadb-install-db
+chmod -R +x server/bin server/scripts
 mv -T server "$folder" || [ -d "$folder" ] # another process may have done the same

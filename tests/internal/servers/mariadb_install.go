@@ -51,7 +51,8 @@ func installMariaDB(ctx context.Context, out io.Writer, release string) error {
 	return os.Chmod(filepath.Join(dir, "scripts", "mariadb-install-db"), 0o755)
 }
 
-func unpackFromDebian(ctx context.Context, suite, dir string) error {
+// unpackFromDebian runs mariadb_debian.sh, with more as its further arguments.
+func unpackFromDebian(ctx context.Context, suite, dir string, more ...string) error {
 	if _, err := os.Stat("/usr/share/keyrings/debian-archive-keyring.gpg"); err != nil { // as on Ubuntu
 		if err := installDebian(ctx, []string{"debian-archive-keyring"}); err != nil {
 			return err
@@ -60,5 +61,5 @@ func unpackFromDebian(ctx context.Context, suite, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
-	return runQuietly(ctx, "sh", "-c", unpackScript, "mariadb_debian.sh", suite, dir)
+	return runQuietly(ctx, append([]string{"sh", "-c", unpackScript, "mariadb_debian.sh", suite, dir}, more...)...)
 }

@@ -3,16 +3,39 @@ package servers
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 )
 
-// MySQLVersion is the environment variable with a release of MySQL that conda-forge has, such as 8.4.2. If it is set, every
-// [MariaDB] server is that MySQL instead, so the same tests run on both products.
+// MySQLVersion is the environment variable with a release of MySQL that conda-forge has, such as 8.4.2, or with a key of
+// mysqlSuites. If it is set, every [MariaDB] server is that MySQL instead, so the same tests run on both products.
 const MySQLVersion = "INBOX_TEST_MYSQL_VERSION"
 
 const mysqlPackage = "mysql-server"
+
+// mysqlSuites names the Debian release that has a series of MySQL which conda-forge lacks.
+var mysqlSuites = map[string]string{"9.7": "sid"}
+
+// installMySQL installs a release in the user's cache directory, unless it is already there. Both sources use the same folder.
+func installMySQL(ctx context.Context, out io.Writer, version string) error {
+	suite, ok := mysqlSuites[version]
+	if !ok {
+		return installConda(ctx, out, mysqlPackage, version)
+	}
+	prefix, err := condaPrefix(mysqlPackage, version)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(prefix); err == nil {
+		return nil
+	}
+	fmt.Fprintf(out, "downloading MySQL %s from Debian %s, up to a minute\n", version, suite)
+
+	return unpackFromDebian(ctx, suite, prefix, "mysql")
+}
 
 // launchMySQL starts MySQL in the place of MariaDB. common are the options for both initializing and running it.
 func (m *MariaDB) launchMySQL(ctx context.Context, version string, common []string) error {
@@ -32,6 +55,9 @@ func (m *MariaDB) launchMySQL(ctx context.Context, version string, common []stri
 			return err
 		}
 	}
-	// The X protocol would listen on a fixed port. The other options are MariaDB's defaults, which keep the tests fast.
-	return m.serve(ctx, server, slices.Concat(common, []string{"--mysqlx=OFF", "--skip-log-bin", "--max-allowed-packet=16M"}, m.fastDDL()))
+	// The X protocol would listen on a fixed port, and Debian's folder for files does not exist. MariaDB's size of a packet keeps the
+	// tests fast. The binary log and GTIDs keep the release's defaults, because they decide which statements the server refuses.
+	own := []string{"--mysqlx=OFF", "--secure-file-priv=NULL", "--max-allowed-packet=16M"}
+
+	return m.serve(ctx, server, slices.Concat(common, own, m.fastDDL("--sync-binlog=0")))
 }
