@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/watermill-inbox/inbox"
@@ -172,6 +174,41 @@ func TestLevelsWithTheSnapshotCheck(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Each delivery ends before the handler's last retry, and a redelivery counts its conflicts from zero.
+func TestLevelsWithTheSnapshotCheckAndADeadline(t *testing.T) {
+	t.Parallel()
+
+	const (
+		callTime = 50 * time.Millisecond
+		deadline = 8 * callTime
+	)
+
+	testdb.ForEach(t, testdb.OnlyMariaDB(), "a slow handler increments a busy row", func(t *testing.T, db *testdb.DB) {
+		r, ib, log := newJoinedRepository(t, db.WithSnapshotCheck(t, "ON"), inbox.WithBatching(1))
+
+		workBesideARequest := func() error {
+			<-time.After(callTime)
+
+			return r.exec(t.Context(), db, creditOne)
+		}
+		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			return nil, runSteps(msg.Context(), r, r, workBesideARequest, anyRow, meanwhile, creditOne, bookFive)
+		})
+
+		require.Eventually(t, "a delivery succeeds", func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			defer cancel()
+
+			msg := message.NewMessageWithContext(ctx, "order-1", nil)
+			msg.Metadata.Set("consumer", "billing")
+
+			return errorOf(handler(msg)) == nil
+		})
+		require.Equal(t, "movements", db.Int(t, r.sql(movements)), 1)
+		require.Equal(t, "warnings of SERIALIZABLE", len(log.Warnings(serializing)), 1)
+	})
 }
 
 // caller handles one event.

@@ -13,8 +13,8 @@ import (
 // deadlock.
 
 const (
-	// Each conflict adds conflictDebt to a consumer's debt, and each other transaction subtracts 1. So the debt exceeds
-	// maxDebt only if more than about a tenth of the transactions conflict, and not before the third conflict.
+	// Each conflict adds conflictDebt to a consumer's debt, and each other transaction subtracts 1. So three conflicts
+	// within about ten transactions exceed maxDebt, however rare conflicts are on average.
 	conflictDebt = 10
 	maxDebt      = 2 * conflictDebt
 
