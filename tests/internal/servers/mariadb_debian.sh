@@ -1,30 +1,13 @@
-# Usage: mariadb_debian.sh SUITE FOLDER [mysql]
-#
-# Unpacks the MariaDB or MySQL server of a Debian release into FOLDER, together with that release's libraries and loader. apt gets its
-# own state, so the machine's packages and lists stay as they are. The programs have the paths of the product's binary archives.
-set -eu
+# Gives an unpacked MariaDB or MySQL server the paths of its product's binary archives; see unpack.sh.
 
-suite=$1 folder=$2 product=${3:-mariadb}
-work=$(mktemp -d "$folder.XXXXXX")
-trap 'rm -rf "$work"' EXIT
-cd "$work"
+product=mariadb
+[ -e usr/sbin/mariadbd ] || product=mysql
 
-mkdir -p lists/partial archives/partial none server/bin server/scripts
-touch status
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $suite main" >sources.list
+mkdir scripts
+ln -s usr/share share
+ln -s usr/lib lib
 
-private_apt() {
-	apt-get -qq -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts="$work/none" \
-		-o Dir::State="$work" -o Dir::State::status="$work/status" -o Dir::Cache="$work" "$@"
-}
-
-private_apt update --error-on=any
-private_apt install --download-only --no-install-recommends "$product-server-core"
-for package in archives/*.deb; do dpkg-deb -x "$package" server; done
-ln -s usr/share server/share
-ln -s usr/lib server/lib
-
-cat >"server/bin/${product}d" <<'END'
+cat >"bin/${product}d" <<'END'
 #!/bin/sh
 usr=$(dirname "$0")/../usr
 libraries=$usr/lib/$(uname -m)-linux-gnu
@@ -32,7 +15,7 @@ exec "$libraries"/ld-linux-*.so.? --library-path "$libraries" "$usr/sbin/$(basen
 END
 
 # Debian's own script would run its programs with the machine's loader. MySQL needs no script, because its server creates the tables.
-[ "$product" = mysql ] || cat >server/scripts/mariadb-install-db <<'END'
+[ "$product" = mysql ] || cat >scripts/mariadb-install-db <<'END'
 #!/bin/sh
 set -eu
 base=$(dirname "$0")/..
@@ -52,5 +35,4 @@ done
 } | "$base/bin/mariadbd" "$@" --bootstrap
 END
 
-chmod -R +x server/bin server/scripts
-mv -T server "$folder" || [ -d "$folder" ] # another process may have done the same
+chmod -R +x bin scripts

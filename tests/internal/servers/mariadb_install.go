@@ -18,7 +18,7 @@ const MariaDBVersion = "INBOX_TEST_MARIADB_VERSION"
 var debianSuites = map[string]string{"11.8": "trixie"}
 
 //go:embed mariadb_debian.sh
-var unpackScript string
+var adaptMariaDB string
 
 // mariadbDir returns the folder with the programs of a release, which
 // [installMariaDB] creates.
@@ -38,8 +38,7 @@ func installMariaDB(ctx context.Context, out io.Writer, release string) error {
 		return nil
 	}
 	if suite, ok := debianSuites[release]; ok {
-		fmt.Fprintf(out, "downloading MariaDB %s from Debian %s, up to a minute\n", release, suite)
-		return unpackFromDebian(ctx, suite, dir)
+		return unpackFromDebian(ctx, out, suite, "mariadb-server-core", dir, adaptMariaDB)
 	}
 	fmt.Fprintf(out, "downloading MariaDB %s with Maven (150 MB), up to a minute\n", release)
 
@@ -49,17 +48,4 @@ func installMariaDB(ctx context.Context, out io.Writer, release string) error {
 		return err
 	}
 	return os.Chmod(filepath.Join(dir, "scripts", "mariadb-install-db"), 0o755)
-}
-
-// unpackFromDebian runs mariadb_debian.sh, with more as its further arguments.
-func unpackFromDebian(ctx context.Context, suite, dir string, more ...string) error {
-	if _, err := os.Stat("/usr/share/keyrings/debian-archive-keyring.gpg"); err != nil { // as on Ubuntu
-		if err := installDebian(ctx, []string{"debian-archive-keyring"}); err != nil {
-			return err
-		}
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return err
-	}
-	return runQuietly(ctx, append([]string{"sh", "-c", unpackScript, "mariadb_debian.sh", suite, dir}, more...)...)
 }

@@ -3,7 +3,6 @@ package servers
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -29,12 +28,7 @@ func installMySQL(ctx context.Context, out io.Writer, version string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(prefix); err == nil {
-		return nil
-	}
-	fmt.Fprintf(out, "downloading MySQL %s from Debian %s, up to a minute\n", version, suite)
-
-	return unpackFromDebian(ctx, suite, prefix, "mysql")
+	return unpackFromDebian(ctx, out, suite, "mysql-server-core="+version+".*", prefix, adaptMariaDB)
 }
 
 // launchMySQL starts MySQL in the place of MariaDB. common are the options for both initializing and running it.

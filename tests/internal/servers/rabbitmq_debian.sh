@@ -1,27 +1,7 @@
-# Usage: rabbitmq_debian.sh SUITE VERSION FOLDER
-#
-# Unpacks RabbitMQ and Erlang from a Debian release into FOLDER, together with that release's libraries and loader. apt gets its own
-# state, so the machine's packages and lists stay as they are. The programs have the paths of conda-forge's package.
-set -eu
+# Gives an unpacked RabbitMQ and Erlang the paths of conda-forge's package; see unpack.sh.
 
-suite=$1 version=$2 folder=$3
-work=$(mktemp -d "$folder.XXXXXX")
-trap 'rm -rf "$work"' EXIT
-cd "$work"
-
-mkdir -p lists/partial archives/partial none server/bin server/lib
-touch status
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $suite main" >sources.list
-
-private_apt() {
-	apt-get -qq -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts="$work/none" \
-		-o Dir::State="$work" -o Dir::State::status="$work/status" -o Dir::Cache="$work" "$@"
-}
-
-private_apt update --error-on=any
-private_apt install --download-only --no-install-recommends "rabbitmq-server=$version.*" # fails once the release has another series
-for package in archives/*.deb; do dpkg-deb -x "$package" server; done
-cd server
+folder=$1
+mkdir -p lib
 
 # Erlang's programs start each other by path, so a script with the release's loader takes the place of each.
 libraries=$folder/usr/lib/$(uname -m)-linux-gnu
@@ -41,6 +21,3 @@ sed "s|ROOTDIR=/usr/lib/erlang|ROOTDIR='$folder/usr/lib/erlang'|" "$erts/erl" >b
 chmod +x bin/erl
 ln -s "../$erts/epmd" bin/epmd
 ln -s ../"$(echo usr/lib/rabbitmq/lib/rabbitmq_server-*)" lib/rabbitmq
-
-cd ..
-mv -T server "$folder" || [ -d "$folder" ] # another process may have done the same

@@ -3,7 +3,6 @@ package servers
 import (
 	"context"
 	_ "embed"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -20,7 +19,7 @@ const rabbitmqPackage = "rabbitmq-server"
 var rabbitmqSuites = map[string]string{"4.3": "sid"}
 
 //go:embed rabbitmq_debian.sh
-var rabbitmqUnpackScript string
+var adaptRabbitMQ string
 
 // installRabbitMQ installs the version in [RabbitMQVersion], if that is set.
 func installRabbitMQ(ctx context.Context, out io.Writer) error {
@@ -28,32 +27,15 @@ func installRabbitMQ(ctx context.Context, out io.Writer) error {
 	if version == "" {
 		return nil
 	}
-	if suite, ok := rabbitmqSuites[version]; ok {
-		return unpackRabbitMQ(ctx, out, suite, version)
+	suite, ok := rabbitmqSuites[version]
+	if !ok {
+		return installConda(ctx, out, rabbitmqPackage, version)
 	}
-	return installConda(ctx, out, rabbitmqPackage, version)
-}
-
-// unpackRabbitMQ unpacks a Debian release's server where [installConda] would install it, unless it is already there.
-func unpackRabbitMQ(ctx context.Context, out io.Writer, suite, version string) error {
-	dir, err := condaPrefix(rabbitmqPackage, version)
+	prefix, err := condaPrefix(rabbitmqPackage, version)
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(dir); err == nil {
-		return nil
-	}
-	fmt.Fprintf(out, "downloading RabbitMQ %s from Debian %s, up to a minute\n", version, suite)
-
-	if _, err := os.Stat("/usr/share/keyrings/debian-archive-keyring.gpg"); err != nil { // as on Ubuntu
-		if err := installDebian(ctx, []string{"debian-archive-keyring"}); err != nil {
-			return err
-		}
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return err
-	}
-	return runQuietly(ctx, "sh", "-c", rabbitmqUnpackScript, "rabbitmq_debian.sh", suite, version, dir)
+	return unpackFromDebian(ctx, out, suite, rabbitmqPackage+"="+version+".*", prefix, adaptRabbitMQ)
 }
 
 // rabbitmqPrograms returns the server's start script, and the port mapper of the Erlang installation that belongs to it.

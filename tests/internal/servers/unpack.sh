@@ -1,0 +1,27 @@
+# Usage: unpack.sh SUITE PACKAGE FOLDER SCRIPT
+#
+# Unpacks a package of a Debian release into FOLDER, together with that release's libraries and loader. apt gets its own state, so the
+# machine's packages and lists stay as they are. SCRIPT is the text of a script that adapts the files before they move to FOLDER. It
+# runs in their temporary folder, and gets FOLDER as its argument.
+set -eu
+
+suite=$1 package=$2 folder=$3 adapt=$4
+work=$(mktemp -d "$folder.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+mkdir -p lists/partial archives/partial none server/bin
+touch status
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $suite main" >sources.list
+
+private_apt() {
+	apt-get -qq -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts="$work/none" \
+		-o Dir::State="$work" -o Dir::State::status="$work/status" -o Dir::Cache="$work" "$@"
+}
+
+private_apt update --error-on=any
+private_apt install --download-only --no-install-recommends "$package"
+for archive in archives/*.deb; do dpkg-deb -x "$archive" server; done
+
+(cd server && sh -euc "$adapt" adapt "$folder")
+mv -T server "$folder" || [ -d "$folder" ] # another process may have done the same
