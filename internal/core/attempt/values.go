@@ -32,13 +32,23 @@ func (k keptValues) Value(key any) any {
 
 	value := k.values.Value(key)
 
-	// context.Cause finds the cancellable context through a private key, and must not find the handler's context. That
-	// key is recognised by the fact that WithoutCancel hides its value.
+	// context.Cause finds the cancellable context through a private key, and must not find the handler's context.
 	_, isContext := value.(context.Context)
-	isCancellation := isContext && context.WithoutCancel(k.values).Value(key) == nil
+	isCancellation := isContext && isCancellationKey(key)
 	if isCancellation || (value == nil && !k.derived) {
 		return k.Context.Value(key)
 	}
 
 	return value
 }
+
+// isCancellationKey recognises the private key by the fact that WithoutCancel hides its value. It asks no real context,
+// because a second lookup there would double the cost with each retry.
+func isCancellationKey(key any) bool {
+	return context.WithoutCancel(allKeys{context.Background()}).Value(key) == nil
+}
+
+// allKeys is a context that has a value for every key.
+type allKeys struct{ context.Context }
+
+func (allKeys) Value(any) any { return true }
