@@ -120,7 +120,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "waiting without a transaction",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"If such a handler must skip duplicates, move it to `Subscriber`."},
+		quotes:  []string{"The middleware would hold the handler's locks meanwhile"},
 		run:     guideSlowCall,
 		problem: "8 effects, 0 repeated, 0 poisoned, waits in a transaction: true",
 		want:    allOnce + ", waits in a transaction: false",

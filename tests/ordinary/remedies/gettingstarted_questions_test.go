@@ -31,7 +31,7 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 	}, {
 		name:    "leaving a streaming handler out",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Name the handler in `WithoutHandlers`.", "duplicates included, and write and publish at once"},
+		quotes:  []string{"Name the handler in `WithoutHandlers`.", "It then gets every duplicate, and writes and publishes at once."},
 		run:     streamAnAnswer,
 		problem: "[0 rows and 0 messages], map[0:1 word:1]",
 		want:    "[1 rows and 1 messages 2 rows and 2 messages], map[0:1 word:2]",
@@ -52,8 +52,8 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 		want:    "1 new posts",
 	}, {
 		name:    "joining a library that drops the context", // tests/stacks runs watermill-sql v3
-		page:    "docs/getting-started.md",
-		quotes:  []string{"Give it `ib.DB()`, and add `WithAutoJoin`."},
+		page:    "docs/data-layers.md",
+		quotes:  []string{"Give it `ib.DB()`, and add `WithAutoJoin`"},
 		run:     writeThroughALibrary,
 		problem: "map[message:2]",
 		want:    "map[message:1]",
@@ -90,7 +90,7 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "dropping an event that no retry can cure",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Log such an error, and drop the event."},
+		quotes:  []string{"undo the handler's writes and messages"},
 		run:     meetAnIncurableError,
 		problem: "nacked, nacked, map[]",
 		want:    "acked, acked, map[]",

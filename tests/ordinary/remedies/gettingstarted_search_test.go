@@ -78,7 +78,7 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "changing Redis after the commit",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"A change to Redis or to memory", "`ctx` must come from the message, **also with `WithAutoJoin`**"},
+		quotes:  []string{"A change to Redis or to memory", "`ctx` **must come from the message**"},
 		run:     countInRedis,
 		problem: "5 rows, counted 9",
 		want:    "5 rows, counted 5",

@@ -16,21 +16,23 @@ import (
 func TestGettingStartedUnfinishedHandlers(t *testing.T) {
 	t.Parallel()
 
-	follow(t, []remedy{{
-		name:    "returning an error for unfinished work",
+	followInBothWirings(t, []remedy{{ // tests/brokers/cancellations has the whole table, on real brokers
+		name:    "returning a cancellation",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"**return an error whenever the work is unfinished**"},
+		quotes:  []string{"but returns an error that comes from a cancellation**"},
 		run:     guideOtherContext,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
-		name:    "saving only a real refusal",
+		name:    "returning a cancellation instead of saving it",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Save only the other service's own refusal, and return every other error."},
+		quotes:  []string{"or saves it as a result such as \"declined\""},
 		run:     guideDeclinedInAShutdown,
 		problem: "map[0 declined:1 1 declined:1], 0 poisoned",
 		want:    "map[0 paid:1 1 declined:1], 0 poisoned",
-	}, {
+	}})
+
+	follow(t, []remedy{{
 		name:    "keeping a write despite a nack",
 		page:    "docs/rare-cases.md",
 		quotes:  []string{"Write what must survive the nack with the context `inbox.WithoutTx(ctx)`; SQLite cannot do that."},
@@ -82,7 +84,7 @@ func guideDeclinedInAShutdown(t *testing.T, s *shop) string {
 			switch err := pay(msg); {
 			case err == nil:
 				return s.write(msg.Context(), string(msg.Payload)+" paid")
-			case s.follows && !errors.Is(err, errRefused):
+			case s.follows && (errors.Is(err, context.Canceled) || errors.Is(msg.Context().Err(), context.Canceled)):
 				return err
 			default:
 				return s.write(msg.Context(), string(msg.Payload)+" declined")
@@ -119,7 +121,7 @@ func guideDeclinedInAShutdown(t *testing.T, s *shop) string {
 	stop()
 
 	next := newShop(t, s.db, s.follows)
-	next.broker = s.broker
+	next.broker, next.isOrdinary = s.broker, s.isOrdinary
 	start(next, func(msg *message.Message) error {
 		if numberOf(msg) == 1 {
 			return errRefused

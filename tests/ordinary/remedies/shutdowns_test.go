@@ -24,7 +24,7 @@ func TestShutdowns(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:   "a wrapped GoChannel without FailuresOnly",
 		page:   "docs/getting-started.md",
-		quotes: []string{"Leave out `FailuresOnly`, or a shutdown loses waiting events."},
+		quotes: []string{"Read when to leave `FailuresOnly` out."},
 		run: func(t *testing.T, s *shop) string {
 			s.pool.SetMaxOpenConns(1)
 

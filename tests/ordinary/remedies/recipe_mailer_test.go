@@ -1,0 +1,33 @@
+package remedies_test
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+type sendFunc func(ctx context.Context, order, idempotencyKey string) error
+
+func addMailer(router *message.Router, ib *inbox.Inbox, orders message.Subscriber, send sendFunc) error {
+	router.AddMiddleware(inbox.FailuresOnly(nil), inbox.PlainOnly(ib.Middleware)) // for the other handlers
+	router.AddPlugin(ib.Plugin)
+
+	stored, err := ib.Subscriber("mailer", orders)
+	if err != nil {
+		return err
+	}
+
+	router.AddConsumerHandler("mailer", "orders", stored, func(msg *message.Message) error {
+		event, _ := inbox.EventFromContext(msg.Context())
+
+		_, err := inbox.Once(msg.Context(), "mail", func(ctx context.Context) ([]byte, error) {
+			return nil, send(ctx, string(msg.Payload), inbox.KeyOf(event).String())
+		})
+
+		return err
+	}).AddMiddleware(inbox.RecordErrors)
+
+	return nil
+}
