@@ -127,7 +127,7 @@ func usersWaitForADeletedExchange(t *testing.T, r *rabbit) {
 }
 
 // The user cannot read the queue's type.
-func usersKeepTheOrderBeyondTheConsumerTimeout(t *testing.T, r *rabbit) {
+func usersKeepTheOrderBeyondTheConsumerTimeout(_ *testing.T, r *rabbit) {
 	r.provision(impatientQueue())
 	r.requireOrderOutlastsTimeout(r.orderedInstance(r.urlOf("consumer")), r.orderedInstance(r.urlOf("consumer")))
 }

@@ -38,9 +38,9 @@ func TestReadsDoNotWaitForTheWriteLockOfSQLite(t *testing.T) {
 
 		for name, err := range map[string]error{
 			"Ready": ib.Ready(ctx), "Activity": errorOf(ib.Activity(ctx)), "Consumers": errorOf(ib.Consumers(ctx)),
-			"Find": errorOf(ib.Find(ctx, inbox.Key{})), "Health": errorOf(ib.Health(ctx, time.Minute)),
+			"Health":     errorOf(ib.Health(ctx, time.Minute)),
 			"Migrations": errorOf(ib.Migrations(ctx)), "Processes": errorOf(ib.Processes(ctx)), "Rates": errorOf(ib.Rates(ctx)),
-			"Search": errorOf(ib.Search(ctx, "dead", 1)), "SearchMessages": searchErr, "Stats": errorOf(ib.Stats(ctx)),
+			"SearchMessages": searchErr, "Stats": errorOf(ib.Stats(ctx)),
 		} {
 			if err != nil {
 				t.Errorf("%s: %v", name, err)

@@ -19,7 +19,11 @@ func TestTheServicesDSNForSQLite(t *testing.T) {
 		db.HoldWriteLock(t)
 
 		for _, args := range [][]string{
-			{"status"}, {"dead"}, {"search", "order-1"}, {"show", "order-1"}, {"migrate"},
+			{"status"},
+			{"dead"},
+			{"search", "order-1"},
+			{"show", "order-1"},
+			{"migrate"},
 			importing("--query=SELECT 'order-2'", "--dry-run"),
 		} {
 			s.run(t, done, args...)

@@ -57,7 +57,7 @@ func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s, seen := newStation(t), make(chan []any, 1)
+			s, seen, ended := newStation(t), make(chan []any, 1), make(chan (<-chan struct{}), 1)
 			ib := s.db.New(t, inbox.WithoutHandlers(c.excluded))
 
 			if c.isNested {
@@ -78,6 +78,7 @@ func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 
 			s.AddMiddleware(inFront, c.inbox(ib), middleware.Timeout(require.Patience))
 			c.add(t, s, ib, func(msg *message.Message) error {
+				ended <- msg.Context().Done()
 				msg.SetContext(context.WithValue(msg.Context(), noteKey{}, "note"))
 
 				return nil
@@ -86,6 +87,7 @@ func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 			s.publish(t, newOrder("e1"))
 
 			require.Equal(t, "error, cause and value", require.Await(t, "the message", seen), []any{nil, nil, "note"})
+			require.Await(t, "the end of the context that the handler has got", <-ended)
 		})
 	}
 }
