@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
@@ -14,14 +13,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
-
-const shortTimeout = 200 * time.Millisecond
-
-func hang(ctx context.Context, _ int32) error {
-	<-ctx.Done()
-
-	return ctx.Err()
-}
 
 // fillQueue publishes the events, and returns a function that connects an instance to their queue.
 func fillQueue(t *testing.T, s *service) (subscribe func() message.Subscriber) {
@@ -66,15 +57,8 @@ func TestACallThatAlwaysFails(t *testing.T) {
 		"is refused": func(s *service) {
 			s.call = func(context.Context, int32) error { return errors.New("the device is refused") }
 		},
-		"meets its own timeout": func(s *service) {
-			s.call = func(ctx context.Context, number int32) error {
-				ctx, cancel := context.WithTimeout(ctx, shortTimeout)
-				defer cancel()
-
-				return hang(ctx, number)
-			}
-		},
-		"meets Timeout": func(s *service) { s.call, s.timeout = hang, shortTimeout },
+		"meets its own timeout": func(s *service) { s.call = hangUntilOwnTimeout },
+		"meets Timeout":         func(s *service) { s.call, s.timeout = hang, shortTimeout },
 	} {
 		compareWithPlainWatermill(t, name, results{right, blocked, right}, func(t *testing.T, s *service) string {
 			arrange(s)

@@ -108,17 +108,13 @@ func TestACallAtTheAckDeadlineOfWatermillSQL(t *testing.T) {
 	t.Run("a call with a shorter timeout", func(t *testing.T) {
 		t.Parallel()
 
-		s := newService(t, wiring{policy: returnsACancellation})
-		s.isLate = true
-		s.call = func(ctx context.Context, number int32) error {
-			ctx, cancel := context.WithTimeout(ctx, shortTimeout)
-			defer cancel()
+		for _, hasPoisonQueue := range []bool{false, true} {
+			s := newService(t, wiring{policy: returnsACancellation, hasPoisonQueue: hasPoisonQueue})
+			s.call = hangUntilOwnTimeout
 
-			return hang(ctx, number)
+			startOnWatermillSQL(t, s)
+			require.Equal(t, "the result", s.result(t, false), right)
 		}
-
-		startOnWatermillSQL(t, s)
-		require.Equal(t, "the result", s.result(t, false), right)
 	})
 }
 

@@ -53,6 +53,21 @@ var events = running.Numbered("order-%d", 10)
 // lateness exceeds the time within which the inbox takes a handler's nil for a reaction to the end of its context.
 const lateness = 1500 * time.Millisecond
 
+const shortTimeout = 200 * time.Millisecond
+
+func hang(ctx context.Context, _ int32) error {
+	<-ctx.Done()
+
+	return ctx.Err()
+}
+
+func hangUntilOwnTimeout(ctx context.Context, number int32) error {
+	ctx, cancel := context.WithTimeout(ctx, shortTimeout)
+	defer cancel()
+
+	return hang(ctx, number)
+}
+
 // wiring is a service's choice of middlewares and of errors to return.
 type wiring struct {
 	policy         policy

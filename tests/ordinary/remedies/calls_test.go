@@ -2,7 +2,6 @@ package remedies_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,15 +10,15 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // tests/brokers/cancellations has the rule for a call's errors, on real brokers.
-func TestHandlersThatCallAnotherService(t *testing.T) {
+func TestCallsUnderTheMiddleware(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
@@ -40,40 +39,34 @@ func TestHandlersThatCallAnotherService(t *testing.T) {
 	}, {
 		name:    "an idempotency key for a quick call",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"a failed attempt repeats it, so pass an idempotency key"},
+		quotes:  []string{"each failed attempt repeats it, so pass an idempotency key"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     remindUnderCutConnections,
 		problem: "2 calls, 2 reminders, map[0:1]",
 		want:    "2 calls, 1 reminders, map[0:1]",
 	}, {
-		name:    "Subscriber for any call on SQLite",
+		name:    "Once for a quick call without a key",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"or makes any call on SQLite"},
-		engines: []testdb.Engine{testdb.SQLite},
-		run:     func(t *testing.T, s *shop) string { return sqliteRemedy{subscriber: s.follows}.run(t, s) },
-		problem: "the request is locked out",
-		want:    "the request has written",
+		quotes:  []string{"or else use `Once`"},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     mailBeforeAFailingWrite,
+		problem: "2 mails, map[0:1]",
+		want:    "1 mails, map[0:1]",
 	}, {
-		name:    "Once around each call",
+		name:    "a write that decides whether to call",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"with `Once` around each call"},
-		run:     mailAndPush,
-		problem: "3 mails, 3 pushes, map[0:1]",
-		want:    "1 mails, 2 pushes, map[0:1]",
+		quotes:  []string{"unless a write decides whether to call"},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     chargeForTheLastSeat,
+		problem: "4 charges for one seat",
+		want:    "1 charges for one seat",
 	}, {
-		name:    "returning the error of Once",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"**Always return `Once`'s error**"},
-		run:     pushWhileOnceFails,
-		problem: "0 pushes, map[0:1]",
-		want:    "1 pushes, map[0:1]",
-	}, {
-		name:    "logging an optional call's error inside Once",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"log its error inside `fn`, and return nil there"},
-		run:     pushToARefusedDevice,
-		problem: "5 pushes, map[]",
-		want:    "1 pushes, map[0:1]",
+		name:    "checking the handler's own context",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"not an errgroup's"},
+		run:     pushInAnErrgroup,
+		problem: "map[]",
+		want:    "map[0:1]",
 	}, {
 		name:    "calling from a second handler",
 		page:    "docs/getting-started.md",
@@ -87,14 +80,6 @@ func TestHandlersThatCallAnotherService(t *testing.T) {
 		quotes: []string{"Messages beyond that limit wait"},
 		run:    chargeABurstOnASmallPool,
 		want:   "200 effects, 0 repeated, 0 poisoned",
-	}})
-
-	follow(t, []remedy{{
-		name:   "the shortest mailer",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"This is a whole mailer"},
-		run:    runTheShortestMailer,
-		want:   "5 calls, 4 mails",
 	}})
 }
 
@@ -214,137 +199,81 @@ func remindUnderCutConnections(t *testing.T, s *shop) string {
 	return fmt.Sprint(calls, " calls, ", reminders, " reminders, ", s.db.Effects(t))
 }
 
-// handleOneStoredOrder runs calls under Subscriber, and then writes the order in InTx.
-func (s *shop) handleOneStoredOrder(calls func(ctx context.Context) error) {
-	s.t.Helper()
+func mailBeforeAFailingWrite(t *testing.T, s *shop) string {
+	var mails atomic.Int32
 
-	opts := []inbox.SubscriberOption{inbox.WithMaxAttempts(5), inbox.WithBackoff(time.Millisecond, time.Millisecond)}
-	if !s.isOrdinary {
-		opts = append(opts, inbox.WithPoisonQueue(s.events, "poison"))
+	send := func(context.Context) ([]byte, error) {
+		mails.Add(1)
+
+		return nil, nil
 	}
 
-	stored, err := s.ib.Subscriber("billing", s.source, opts...)
-	require.OK(s.t, err)
-
-	s.router.AddConsumerHandler("billing", "orders", stored, func(msg *message.Message) error {
-		if err := calls(msg.Context()); err != nil {
-			return err
-		}
-
-		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
-	}).AddMiddleware(inbox.RecordErrors)
-	s.run()
-	s.deliver(newOrder(0))
-	require.Eventually(s.t, "the event's end", func() bool { return len(s.db.Effects(s.t))+len(testdb.Dead(s.t, s.ib)) > 0 })
-}
-
-// mailAndPush fails the first push, and then the step after the calls.
-func mailAndPush(t *testing.T, s *shop) string {
-	var mails, pushes, attempts atomic.Int32
-
-	call := func(ctx context.Context, name string, fn func() error) error {
-		if !s.follows {
-			return fn()
-		}
-
-		_, err := inbox.Once(ctx, name, func(context.Context) ([]byte, error) { return nil, fn() })
-
-		return err
-	}
-
-	failIf := func(fails bool) error {
-		if fails {
-			return errFirstAttempt
-		}
-
-		return nil
-	}
-
-	s.openForSlowHandler()
-	s.handleOneStoredOrder(func(ctx context.Context) error {
-		attempt := attempts.Add(1)
-
-		if err := call(ctx, "mail", func() error { return failIf(mails.Add(1) == 0) }); err != nil {
-			return err
-		}
-
-		if err := call(ctx, "push", func() error { return failIf(pushes.Add(1) == 1) }); err != nil {
-			return err
-		}
-
-		return failIf(attempt == 2)
-	})
-
-	return fmt.Sprint(mails.Load(), " mails, ", pushes.Load(), " pushes, ", s.db.Effects(t))
-}
-
-// pushWhileOnceFails lets web requests hold the whole pool until the first call of Once has given up.
-func pushWhileOnceFails(t *testing.T, s *shop) string {
-	var pushes, attempts atomic.Int32
-
-	s.expected = []string{"poll-failed"}
-	s.openForSlowHandler()
-	s.handleOneStoredOrder(func(ctx context.Context) error {
-		if attempts.Add(1) == 1 {
-			defer s.fillThePool()()
-
-			var cancel context.CancelFunc
-
-			ctx, cancel = context.WithTimeout(ctx, shortLockWait)
-			defer cancel()
-		}
-
-		_, err := inbox.Once(ctx, "push", func(context.Context) ([]byte, error) {
-			pushes.Add(1)
-
-			return nil, nil
-		})
+	s.open()
+	s.start(func(msg *message.Message) (err error) { // start fails the first attempt
 		if s.follows {
+			_, err = inbox.Once(msg.Context(), "mail", send)
+		} else {
+			_, err = send(msg.Context())
+		}
+
+		return errors.Join(err, s.charge(msg))
+	})
+	s.deliver(newOrder(0))
+
+	return fmt.Sprint(mails.Load(), " mails, ", s.db.Effects(t))
+}
+
+func chargeForTheLastSeat(t *testing.T, s *shop) string {
+	var charges atomic.Int32
+
+	seats := s.db.Table("seats")
+	s.db.Exec(t, "CREATE TABLE "+seats+" (id int PRIMARY KEY, free int)")
+	s.db.Exec(t, "INSERT INTO "+seats+" VALUES (1, 1)")
+
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if !s.follows {
+			charges.Add(1)
+		}
+
+		result, err := s.repo.ExecContext(msg.Context(), "UPDATE "+seats+" SET free = free - 1 WHERE id = 1 AND free > 0")
+		if err != nil {
 			return err
 		}
 
-		return nil // after a log line
-	})
-
-	return fmt.Sprint(pushes.Load(), " pushes, ", s.db.Effects(t))
-}
-
-func (s *shop) fillThePool() (release func()) {
-	conns := make([]*sql.Conn, s.pool.Stats().MaxOpenConnections)
-
-	for i := range conns {
-		var err error
-
-		conns[i], err = s.pool.Conn(s.t.Context())
-		require.OK(s.t, err)
-	}
-
-	return func() {
-		for _, conn := range conns {
-			require.OK(s.t, conn.Close())
+		reserved, err := result.RowsAffected()
+		if s.follows && reserved > 0 {
+			charges.Add(1)
 		}
-	}
-}
-
-func pushToARefusedDevice(t *testing.T, s *shop) string {
-	var pushes atomic.Int32
-
-	s.openForSlowHandler()
-	s.handleOneStoredOrder(func(ctx context.Context) error {
-		_, err := inbox.Once(ctx, "push", func(context.Context) ([]byte, error) {
-			pushes.Add(1)
-
-			if s.follows {
-				return nil, nil // after a log line
-			}
-
-			return nil, errors.New("the device is refused")
-		})
 
 		return err
 	})
+	s.run()
+	s.deliver(newOrder(0), newOrder(1), newOrder(2), newOrder(3))
 
-	return fmt.Sprint(pushes.Load(), " pushes, ", s.db.Effects(t))
+	return fmt.Sprint(charges.Load(), " charges for one seat")
+}
+
+func pushInAnErrgroup(t *testing.T, s *shop) string {
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		pushes, ctx := errgroup.WithContext(msg.Context())
+		pushes.Go(func() error { return errors.New("the device is refused") })
+
+		if s.follows {
+			ctx = msg.Context()
+		}
+
+		if err := pushes.Wait(); errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled) {
+			return err
+		}
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliverOnce(newOrder(0))
+
+	return fmt.Sprint(s.db.Effects(t))
 }
 
 func callAServiceThatReadsTheRow(t *testing.T, s *shop) string {
@@ -390,31 +319,4 @@ func chargeABurstOnASmallPool(t *testing.T, s *shop) string {
 	s.source.Deliver(t, burst...)
 
 	return s.summary()
-}
-
-// runTheShortestMailer delivers each order three times. The answer to the first mail is lost.
-func runTheShortestMailer(t *testing.T, s *shop) string {
-	var mail provider
-
-	s.ib = s.pool.New(t, inbox.WithLogger(s.log))
-
-	require.OK(t, addMailer(s.router, s.ib, s.source, func(_ context.Context, _, key string) error {
-		if mail.send(key) == 1 {
-			return errFirstAttempt
-		}
-
-		return nil
-	}))
-	s.run()
-
-	for number := range wave {
-		order := newOrder(number)
-		s.deliver(order, order, order)
-	}
-
-	s.db.AwaitEmptyQueue(t)
-
-	calls, mails := mail.counts()
-
-	return fmt.Sprint(calls, " calls, ", mails, " mails")
 }

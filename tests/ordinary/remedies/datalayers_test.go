@@ -81,7 +81,7 @@ func TestDataLayers(t *testing.T) {
 		name: "sizing the pool",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"Allow one connection per handler call that should run at once, or two if handlers also use the pool.",
+			"Allow one connection per message in flight, or two if handlers also use the pool.",
 		},
 		run:     layersPoolSize,
 		problem: "0 effects, 0 repeated, 8 poisoned",
