@@ -4,6 +4,7 @@ package readme
 
 import (
 	"bytes"
+	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -48,6 +49,9 @@ type shop struct {
 	broker, events message.Publisher
 	stop           func()
 
+	running   sync.RWMutex // each delivery holds a read lock; see endWithStop
+	isStopped bool
+
 	mu       sync.Mutex
 	failures []time.Duration // how long each failed delivery has taken
 }
@@ -81,7 +85,7 @@ func (s *shop) start(work message.NoPublishHandlerFunc, opts ...inbox.Option) {
 	defer s.client.awaitTurnToCreateQueues()()
 
 	topic, router, repo := s.prefix+"orders", message.NewDefaultRouter(s.log), s.db.DB
-	router.AddMiddleware(s.timeFailures)
+	router.AddMiddleware(s.endWithStop, s.timeFailures)
 	s.client.provision(s.t, topic)
 	s.broker = s.newPublisher(s.client)
 	s.events = s.broker
@@ -120,7 +124,32 @@ func (s *shop) start(work message.NoPublishHandlerFunc, opts ...inbox.Option) {
 		router.AddConsumerHandler("billing", topic, orders, handle)
 	}
 
-	s.stop = running.Run(s.t, router)
+	stopRouter := running.Run(s.t, router)
+
+	s.stop = func() {
+		stopRouter()
+
+		s.running.Lock()
+		defer s.running.Unlock()
+
+		s.isStopped = true
+	}
+	s.t.Cleanup(s.stop)
+}
+
+// endWithStop lets no delivery outlast stop. Router.Close does not wait for a message that arrives while it closes, as the
+// redelivery of a nacked message can, and watermill-kafka's publisher must not be closed during Publish.
+func (s *shop) endWithStop(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		s.running.RLock()
+		defer s.running.RUnlock()
+
+		if s.isStopped {
+			return nil, context.Canceled
+		}
+
+		return h(msg)
+	}
 }
 
 func (s *shop) newPublisher(c client) message.Publisher {
