@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -76,8 +77,21 @@ func stopBehindAWrappedGoChannel(t *testing.T, s *shop, withoutFailuresOnly bool
 	s.open()
 	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {
-			arrived.Add(1)
 			defer answered.Add(1)
+
+			return h(msg)
+		}
+	})
+
+	// A message has arrived once it has passed Retry, which refuses a cancelled message with or without the inbox.
+	beforeInbox := 2
+	if s.isOrdinary {
+		beforeInbox = 1
+	}
+
+	s.middlewares = slices.Insert(s.middlewares, beforeInbox, func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			arrived.Add(1)
 
 			return h(msg)
 		}
@@ -102,7 +116,7 @@ func stopBehindAWrappedGoChannel(t *testing.T, s *shop, withoutFailuresOnly bool
 		require.OK(t, wrapped.Publish("orders", newOrder(number)))
 	}
 
-	require.Eventually(t, "the backlog waits in the router", func() bool { return arrived.Load() == backlog })
+	require.Eventually(t, "the backlog waits in the inbox", func() bool { return arrived.Load() == backlog })
 	stop()
 	require.Eventually(t, "all deliveries have ended", func() bool { return answered.Load() >= backlog })
 
