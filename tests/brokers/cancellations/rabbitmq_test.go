@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -21,7 +22,7 @@ func fillQueue(t *testing.T, s *service) (subscribe func() message.Subscriber) {
 
 	subscribe = func() message.Subscriber {
 		sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
-		closeLater(t, sub, err)
+		running.CloseLater(t, sub, err)
 
 		return sub
 	}
@@ -29,7 +30,7 @@ func fillQueue(t *testing.T, s *service) (subscribe func() message.Subscriber) {
 	require.OK(t, subscribe().(*wmamqp.Subscriber).SubscribeInitialize(s.topic))
 
 	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	closeLater(t, pub, err)
+	running.CloseLater(t, pub, err)
 	s.publishEvents(t, pub)
 
 	return subscribe

@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
@@ -61,7 +62,7 @@ func TestACallInAKafkaRebalance(t *testing.T) {
 
 		subscribe := func() message.Subscriber {
 			sub, err := kafka.NewDurableSubscriber(addr, s.topic, kafka.WithLogger(watermill.NopLogger{}))
-			closeLater(t, sub, err)
+			running.CloseLater(t, sub, err)
 
 			return sub
 		}
@@ -69,7 +70,7 @@ func TestACallInAKafkaRebalance(t *testing.T) {
 		s.start(t, subscribe())
 
 		pub, err := kafka.NewDurablePublisher(addr)
-		closeLater(t, pub, err)
+		running.CloseLater(t, pub, err)
 		s.publishEvents(t, pub)
 
 		require.Eventually(t, "the call", func() bool { return s.calls.Load() > 0 })
@@ -88,13 +89,13 @@ func TestACallAtTheAckDeadlineOfNATS(t *testing.T) {
 		}
 
 		pub, err := wmnats.NewPublisher(wmnats.PublisherConfig{URL: addr, NatsOptions: watermillnats.Patiently, JetStream: jetStream}, nil)
-		closeLater(t, pub, err)
+		running.CloseLater(t, pub, err)
 		s.publishEvents(t, pub)
 
 		sub, err := watermillnats.NewSubscriber(wmnats.SubscriberConfig{
 			URL: addr, NatsOptions: watermillnats.Patiently, JetStream: jetStream, AckWaitTimeout: ackDeadline,
 		}, nil)
-		closeLater(t, sub, err)
+		running.CloseLater(t, sub, err)
 		s.start(t, sub)
 	})
 }
@@ -123,7 +124,7 @@ func startOnWatermillSQL(t *testing.T, s *service) {
 	topics, schema := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB), wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
 
 	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema, AutoInitializeSchema: true}, nil)
-	closeLater(t, pub, err)
+	running.CloseLater(t, pub, err)
 	s.publishEvents(t, pub)
 
 	deadline := ackDeadline
@@ -132,6 +133,6 @@ func startOnWatermillSQL(t *testing.T, s *service) {
 		SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
 		AckDeadline: &deadline, PollInterval: 20 * time.Millisecond,
 	}, nil)
-	closeLater(t, sub, err)
+	running.CloseLater(t, sub, err)
 	s.start(t, sub)
 }

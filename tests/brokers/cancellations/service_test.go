@@ -5,7 +5,6 @@ package cancellations_test
 import (
 	"context"
 	"errors"
-	"io"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -227,12 +226,6 @@ func (s *service) result(t *testing.T, callCanSucceed bool) string {
 // hasSettled is always true under the inbox, where the troubled event's row appears only after its last call.
 func (s *service) hasSettled(callCanSucceed bool) bool {
 	return !s.isPlain || !callCanSucceed || s.successes.Load() > 0
-}
-
-func closeLater(t *testing.T, client io.Closer, err error) {
-	t.Helper()
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, client.Close()) })
 }
 
 // results are the expected results of one kind of trouble, by policy.

@@ -2,7 +2,6 @@ package poisoning_test
 
 import (
 	"errors"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -64,21 +63,15 @@ func TestABadMessageOfALeftOutHandlerIsPoisoned(t *testing.T) {
 	}
 }
 
-func closeLater(t *testing.T, client io.Closer, err error) {
-	t.Helper()
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, client.Close()) })
-}
-
 func connectRabbitMQ(t *testing.T) (message.Publisher, message.Subscriber) {
 	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 	config.Publish.ConfirmDelivery = true
 
 	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	closeLater(t, pub, err)
+	running.CloseLater(t, pub, err)
 
 	sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
-	closeLater(t, sub, err)
+	running.CloseLater(t, sub, err)
 
 	return pub, sub
 }
@@ -87,12 +80,12 @@ func connectRedis(t *testing.T) (message.Publisher, message.Subscriber) {
 	addr := servers.Addr(t, "redis")
 
 	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(&redis.Options{Addr: addr})}, nil)
-	closeLater(t, pub, err)
+	running.CloseLater(t, pub, err)
 
 	sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
 		Client: redis.NewClient(&redis.Options{Addr: addr}), ConsumerGroup: "shop",
 	}, nil)
-	closeLater(t, sub, err)
+	running.CloseLater(t, sub, err)
 
 	return pub, sub
 }
@@ -102,13 +95,13 @@ func connectWatermillSQL(t *testing.T) (message.Publisher, message.Subscriber) {
 	topics, schema := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB), wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
 
 	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema}, nil)
-	closeLater(t, pub, err)
+	running.CloseLater(t, pub, err)
 
 	sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
 		SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
 		PollInterval: 20 * time.Millisecond,
 	}, nil)
-	closeLater(t, sub, err)
+	running.CloseLater(t, sub, err)
 
 	return pub, sub
 }

@@ -3,6 +3,7 @@ package running
 
 import (
 	"context"
+	"io"
 	"slices"
 	"sync"
 	"testing"
@@ -65,6 +66,13 @@ func NewPubSub(t testing.TB) *gochannel.GoChannel {
 	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
 
 	return pubsub
+}
+
+// CloseLater takes the results of a client's constructor, and closes the client after the test.
+func CloseLater(t testing.TB, client io.Closer, err error) {
+	t.Helper()
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, client.Close()) })
 }
 
 // Publish publishes a message and waits for Publish to return. If the Pub/Sub waits for acks, this is when all
