@@ -1,6 +1,8 @@
 package deprecated_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +27,22 @@ func TestWithLockTimeout(t *testing.T) {
 		require.ErrorIs(t, require.AwaitWithin(t, 30*time.Second, "the duplicate", duplicate), inbox.ErrInFlight)
 		release()
 		require.OK(t, deliver(hasty, newMessage("e1"), decline))
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "has no effect with _txlock=immediate", func(t *testing.T, db *testdb.DB) {
+		var retries atomic.Int32
+
+		hooks := inbox.Hooks{Retried: func(context.Context, inbox.Event, error) { retries.Add(1) }}
+		pool := db.WithBusyTimeout(t, 200*time.Millisecond)
+		waiting := newInbox(t, pool, inbox.WithLockTimeout(time.Millisecond), inbox.WithHooks(hooks))
+		release := blockInHandler(t, newInbox(t, db), "e1")
+		duplicate := make(chan error, 1)
+
+		go func() { duplicate <- deliver(waiting, newMessage("e1"), decline) }()
+
+		require.Eventually(t, "the duplicate's first wait has ended", func() bool { return retries.Load() > 0 || len(duplicate) > 0 })
+		release()
+		require.OK(t, require.Await(t, "the duplicate", duplicate))
 	})
 
 	testdb.ForEach(t, testdb.All, "the handler keeps its own timeout", func(t *testing.T, db *testdb.DB) {
