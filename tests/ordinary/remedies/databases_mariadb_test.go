@@ -25,6 +25,12 @@ func TestRequestsBesideAHandlerWithTheSnapshotCheck(t *testing.T) {
 		return
 	}
 
+	// Before 11.8, the handler's write does not overtake the waiting request. The server reports a deadlock instead.
+	besideSave := updateIsLost
+	if testdb.Open(t, mariaDB[0]).Int(t, "SELECT version() < '11.8'") == 1 {
+		besideSave = requestFails
+	}
+
 	for _, way := range []unlockedRead{atReadCommitted, withoutTx} {
 		follow(t, []remedy{{
 			name: "a request that saves all columns, and a read " + string(way),
@@ -35,7 +41,7 @@ func TestRequestsBesideAHandlerWithTheSnapshotCheck(t *testing.T) {
 			},
 			engines: mariaDB,
 			run:     way.saveAllColumns,
-			problem: updateIsLost,
+			problem: besideSave,
 			want:    "the request: <nil>, invoices: 2, serializable: false",
 		}, {
 			name:    "a request that inserts into a gap, and a read " + string(way),
@@ -58,7 +64,7 @@ const (
 )
 
 func (way unlockedRead) saveAllColumns(t *testing.T, s *shop) string {
-	result := way.runRequest(t, s, "SELECT version FROM customers WHERE id = 1", func(ctx context.Context) error {
+	return way.runRequest(t, s, "SELECT version FROM customers WHERE id = 1", func(ctx context.Context) error {
 		var invoices, version int
 
 		err := s.db.QueryRowContext(ctx, "SELECT invoices, version FROM customers WHERE id = 1").Scan(&invoices, &version)
@@ -70,14 +76,6 @@ func (way unlockedRead) saveAllColumns(t *testing.T, s *shop) string {
 
 		return err
 	})
-
-	// Earlier servers do not let the handler's write overtake the waiting request. They report a deadlock instead.
-	isEarlier := s.db.Int(t, "SELECT version() < '11.8'") == 1
-	if isEarlier && result == requestFails {
-		return updateIsLost
-	}
-
-	return result
 }
 
 func (way unlockedRead) insertIntoAGap(t *testing.T, s *shop) string {
