@@ -37,7 +37,10 @@ func TestKafkaGoBehindThePublisherAnnouncesEachCommitOnce(t *testing.T) {
 	t.Cleanup(transport.CloseIdleConnections)
 	t.Cleanup(func() { require.OK(t, writer.Close()) })
 
-	s, orders := fixture.NewShop(t, testdb.OpenWithEffects(t, testdb.PQ)), running.NewBroker()
+	db := testdb.OpenWithEffects(t, testdb.PQ)
+	db.SetDuration(t, "Publish", require.Patience) // a topic's first write can take longer than a duplicate waits for it
+
+	s, orders := fixture.NewShop(t, db), running.NewBroker()
 
 	workflows, err := s.Inbox.Publisher("workflows", writerPublisher{writer})
 	require.OK(t, err)
