@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -52,6 +53,14 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		run:     mailBeforeAFailingWrite,
 		problem: "2 mails, map[0:1]",
 		want:    "1 mails, map[0:1]",
+	}, {
+		name:    "a key beside Once for an interrupted call",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"which still repeats an interrupted call"},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     mailInAShutdown,
+		problem: "2 calls, 2 mails, map[0:1]",
+		want:    "2 calls, 1 mails, map[0:1]",
 	}, {
 		name:    "a write that decides whether to call",
 		page:    "docs/getting-started.md",
@@ -221,6 +230,51 @@ func mailBeforeAFailingWrite(t *testing.T, s *shop) string {
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint(mails.Load(), " mails, ", s.db.Effects(t))
+}
+
+// mailInAShutdown cancels the first delivery when the provider has sent the mail, but has not answered.
+func mailInAShutdown(t *testing.T, s *shop) string {
+	var mail provider
+
+	subscription, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+
+	s.pool.SetDuration(t, "Grace", time.Millisecond)
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		key := ""
+		if event, _ := inbox.EventFromContext(msg.Context()); s.follows {
+			key = inbox.KeyOf(event).String()
+		}
+
+		_, err := inbox.Once(msg.Context(), "mail", func(ctx context.Context) ([]byte, error) {
+			if mail.send(key) == 1 {
+				shutDown()
+				<-ctx.Done()
+			}
+
+			return nil, ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+
+		return s.charge(msg)
+	})
+	s.run()
+
+	order := newOrder(0)
+	interrupted := order.Copy()
+	interrupted.SetContext(subscription)
+
+	s.source <- interrupted
+
+	require.Await(t, "the nack", interrupted.Nacked())
+	s.deliver(order)
+
+	calls, mails := mail.counts()
+
+	return fmt.Sprint(calls, " calls, ", mails, " mails, ", s.db.Effects(t))
 }
 
 func chargeForTheLastSeat(t *testing.T, s *shop) string {
