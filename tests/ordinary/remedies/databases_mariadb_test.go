@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -21,7 +22,7 @@ func TestRequestsBesideAHandlerWithTheSnapshotCheck(t *testing.T) {
 	t.Parallel()
 
 	mariaDB := testdb.OnlyMariaDB()
-	if mariaDB == nil {
+	if mariaDB == nil || !servers.Included(t, "mariadb") {
 		return
 	}
 
