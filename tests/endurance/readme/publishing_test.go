@@ -25,8 +25,9 @@ func receiveDuplicates(f *fleet) {
 		require.OK(f.t, f.publish("entries", entryID(n/2)))
 	}
 
-	// An output can arrive before its Publish has returned. A stop would fail that call, and the other instance would repeat it.
 	f.awaitOutputs(entries)
+
+	// An output can arrive before its Publish has returned. A stop would fail that call, and the other instance would repeat it.
 	require.EventuallyWithin(f.t, patience, "all outputs are deleted", func() bool { return f.db.Count(f.t, "inbox_outputs") == 0 })
 	f.stop()
 	f.stop()

@@ -126,6 +126,17 @@ func (p *provider) counts() (calls, deliveries int) {
 	return p.calls, p.deliveries
 }
 
+// idempotencyKey returns "" in a service that does not follow the advice.
+func (s *shop) idempotencyKey(msg *message.Message) string {
+	if !s.follows {
+		return ""
+	}
+
+	event, _ := inbox.EventFromContext(msg.Context())
+
+	return inbox.KeyOf(event).String()
+}
+
 // openUnlessCareless leaves the handler of a careless service out of the inbox.
 func (s *shop) openUnlessCareless() {
 	if s.follows {
@@ -190,12 +201,7 @@ func remindUnderCutConnections(t *testing.T, s *shop) string {
 
 	s.open()
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
-		key := ""
-		if event, _ := inbox.EventFromContext(msg.Context()); s.follows {
-			key = inbox.KeyOf(event).String()
-		}
-
-		push.send(key)
+		push.send(s.idempotencyKey(msg))
 		s.outage.begin()
 
 		return s.charge(msg)
@@ -242,13 +248,8 @@ func mailInAShutdown(t *testing.T, s *shop) string {
 	s.pool.SetDuration(t, "Grace", time.Millisecond)
 	s.open()
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
-		key := ""
-		if event, _ := inbox.EventFromContext(msg.Context()); s.follows {
-			key = inbox.KeyOf(event).String()
-		}
-
 		_, err := inbox.Once(msg.Context(), "mail", func(ctx context.Context) ([]byte, error) {
-			if mail.send(key) == 1 {
+			if mail.send(s.idempotencyKey(msg)) == 1 {
 				shutDown()
 				<-ctx.Done()
 			}

@@ -92,9 +92,13 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 
 // guideInsert adds a middleware directly before or after the inbox.
 func guideInsert(s *shop, m message.HandlerMiddleware, before bool) {
-	position := 3
-	if before {
-		position = 2
+	position := 2 // of the inbox, behind FailuresOnly and Retry
+	if s.isOrdinary {
+		position = 1
+	}
+
+	if !before {
+		position++
 	}
 
 	s.middlewares = slices.Insert(s.middlewares, position, m)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,18 +83,13 @@ func stopBehindAWrappedGoChannel(t *testing.T, s *shop, withoutFailuresOnly bool
 	})
 
 	// A message has arrived once it has passed Retry, which refuses a cancelled message with or without the inbox.
-	beforeInbox := 2
-	if s.isOrdinary {
-		beforeInbox = 1
-	}
-
-	s.middlewares = slices.Insert(s.middlewares, beforeInbox, func(h message.HandlerFunc) message.HandlerFunc {
+	guideInsert(s, func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {
 			arrived.Add(1)
 
 			return h(msg)
 		}
-	})
+	}, true)
 
 	if withoutFailuresOnly {
 		s.middlewares = s.middlewares[1:]
