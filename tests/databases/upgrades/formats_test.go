@@ -98,6 +98,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"1018eaa7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"947d5e23", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"717e508e", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
+		{"828f5cc7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 	} {
 		if isLeftOut(c.commit) {
 			continue
@@ -212,7 +213,7 @@ func TestARollingDeploy(t *testing.T) {
 
 	for _, commit := range []string{
 		"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7", "947d5e23",
-		"717e508e",
+		"717e508e", "828f5cc7",
 	} {
 		if !isLeftOut(commit) {
 			rollingDeployFrom(t, commit)
