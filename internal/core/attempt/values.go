@@ -1,6 +1,10 @@
 package attempt
 
-import "context"
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
 
 // KeepValues returns ctx with the values that a handler has put into handlerCtx, for the middlewares and the subscriber
 // in front of the handler. The position, the deadline and the cancellation remain those of ctx.
@@ -8,6 +12,20 @@ func KeepValues(ctx, handlerCtx context.Context) context.Context {
 	_, derived := handlerCtx.Value(contextKey{}).(*Position)
 
 	return keptValues{Context: ctx, values: handlerCtx, derived: derived}
+}
+
+// PassThrough calls h in place of a middleware that has nothing to do for msg. Timeout belongs behind the inbox, and
+// leaves its ended context on the message, with which Retry and a poison queue's publisher would fail.
+func PassThrough(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
+	ctx := msg.Context()
+
+	defer func() { // also after a panic
+		if left := msg.Context(); left.Err() != nil && ctx.Err() == nil {
+			msg.SetContext(Revive(left, ctx))
+		}
+	}()
+
+	return h(msg)
 }
 
 // Revive returns a context with the values of ended, and with the position, the deadline and the cancellation of live.
