@@ -163,12 +163,23 @@ func (c *conn) exec(query string, exec func() (driver.Result, error)) (res drive
 		}
 
 		return err
-	}})
+	}, undo: func() error { return c.undoBegin(query) }})
 	if err != nil {
 		return nil, err
 	}
 
 	return res, nil
+}
+
+// undoBegin treats the statement with which the inbox begins a read on SQLite like BeginTx: if it fails, no transaction is open.
+func (c *conn) undoBegin(query string) error {
+	if query != "BEGIN DEFERRED" {
+		return nil
+	}
+
+	_, err := c.inner.ExecContext(context.Background(), "ROLLBACK", nil)
+
+	return err
 }
 
 func (c *conn) query(query string, run func() (driver.Rows, error)) (rows driver.Rows, err error) {
