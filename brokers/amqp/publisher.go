@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 const (
@@ -30,10 +31,13 @@ const (
 var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer first, " +
 	"or call SubscribeInitialize for the consumer")
 
+var errPublisherClosed = errors.New("the publisher is closed")
+
 // Publisher is a Watermill publisher that succeeds only when a queue has stored the message. Watermill's own publisher
 // also succeeds when RabbitMQ drops a message for lack of a queue. It is safe for concurrent use.
 type Publisher struct {
 	connection *connection
+	calls      wait.Calls
 	idle       chan *publishChannel
 	declared   *sync.Map // the names of exchanges that need no declaration; a pointer keeps Publisher comparable
 }
@@ -81,6 +85,15 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("amqp: %w", err)
 	}
 
+	if len(messages) == 0 {
+		return nil
+	}
+
+	if !p.calls.Begin() {
+		return fmt.Errorf("amqp: publishing to %q: %w", topic, errPublisherClosed)
+	}
+	defer p.calls.End()
+
 	for batch := range slices.Chunk(messages, confirmBatch) {
 		if err := p.publishBatch(topic, batch); err != nil {
 			return fmt.Errorf("amqp: publishing to %q: %w", topic, err)
@@ -94,7 +107,7 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 	// Connect before taking a channel, so that all callers share one dial.
 	conn, err := p.connection.connect(context.Background())
 	if errors.Is(err, errClosed) {
-		return errors.New("the publisher is closed")
+		return errPublisherClosed
 	}
 
 	if err != nil {
@@ -149,8 +162,13 @@ func (p *Publisher) prepare(c *publishChannel, conn *amqp.Connection, topic stri
 	return c.open(conn) // opens the channel again if a refused declaration has closed it
 }
 
-// Close closes the connection. Publish calls that are still waiting return an error.
-func (p *Publisher) Close() error { return p.connection.close() }
+// Close refuses new Publish calls, waits up to a second for the running calls, and closes the connection. Calls that
+// are still waiting then return an error.
+func (p *Publisher) Close() error {
+	p.calls.Finish()
+
+	return p.connection.close()
+}
 
 // publishChannel is a channel in confirm mode, opened on first use. It serves one batch at a time.
 type publishChannel struct {

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 // Publisher is a Watermill publisher that succeeds only when all in-sync replicas have the record. It is safe for
@@ -23,7 +24,8 @@ type Publisher struct {
 	settings  *settings
 	existed   *sync.Map // the names of topics that have existed; a pointer keeps Publisher comparable
 
-	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
+	calls   wait.Calls
+	closing sync.Mutex // held by Close
 }
 
 var _ message.Publisher = (*Publisher)(nil)
@@ -90,12 +92,10 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 // have been published. If Kafka refuses a batch of concurrent messages as too large or invalid, each is sent again
 // alone, so that no message fails because of another.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-
-	if p.client.Closed() {
+	if !p.calls.Begin() {
 		return errors.New("kafka: the publisher is closed")
 	}
+	defer p.calls.End()
 
 	if err := prefetch.CheckPoisoned(messages); err != nil {
 		return fmt.Errorf("kafka: %w", err)
@@ -164,10 +164,12 @@ func (p *Publisher) recordKey(msg *message.Message) string {
 	return p.settings.OrderingKey(msg)
 }
 
-// Close waits for running Publish calls, and closes the connections.
+// Close refuses new Publish calls, waits for the running calls, and closes the connections.
 func (p *Publisher) Close() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	<-p.calls.Refuse() // without a limit, because sarama panics if a producer is closed during a send
+
+	p.closing.Lock()
+	defer p.closing.Unlock()
 
 	if p.client.Closed() {
 		return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 // poisonReasonKey is Watermill's middleware.ReasonForPoisonedKey. Importing that package would add dependencies.
@@ -21,6 +22,7 @@ const poisonReasonKey = "reason_poisoned"
 // concurrent use.
 type Publisher struct {
 	marshaler wmnats.NATSMarshaler
+	calls     wait.Calls
 	streams   sync.Map // the name of the stream that last stored a message, by topic
 
 	mu     sync.Mutex // guards what follows
@@ -76,6 +78,15 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if err := prefetch.CheckPoisoned(messages); err != nil {
 		return fmt.Errorf("nats: %w", err)
 	}
+
+	if len(messages) == 0 {
+		return nil
+	}
+
+	if !p.calls.Begin() {
+		return fmt.Errorf("nats: publishing to %q: %w", topic, nats.ErrConnectionClosed)
+	}
+	defer p.calls.End()
 
 	conn, js, err := p.connection()
 	if err != nil {
@@ -189,8 +200,11 @@ func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.
 // so the opening quote excludes longer subjects with the same end.
 func isDenied(conn *nats.Conn, subject string) bool { return denialOf(conn, `"`+subject) != nil }
 
-// Close closes the connection. Publish calls that are still waiting return an error.
+// Close refuses new Publish calls, waits up to a second for the running calls, and closes the connection. Calls that
+// are still waiting then return an error.
 func (p *Publisher) Close() error {
+	p.calls.Finish()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 

@@ -1,4 +1,4 @@
-// Package wait has helpers with which the broker modules sleep, wait for a request, and wake a goroutine.
+// Package wait has helpers with which the broker modules sleep, wait for requests, and wake a goroutine.
 package wait
 
 import (

@@ -77,15 +77,18 @@ func onEachPreset(t *testing.T, test func(t *testing.T, p *preset, g *gate)) {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 
-			server := address(t, broker)
-			if parsed, err := url.Parse(server); err == nil && parsed.Host != "" {
-				server = parsed.Host
-			}
-
-			g := newGate(t, server)
+			g := newGate(t, hostOf(address(t, broker)))
 			test(t, newPreset(t, broker, wire.Dialer(g.addr())), g)
 		})
 	}
+}
+
+func hostOf(address string) string {
+	if parsed, err := url.Parse(address); err == nil && parsed.Host != "" {
+		return parsed.Host
+	}
+
+	return address
 }
 
 // subscriber adds the topic to the consumer's name, so that parallel tests share no Kafka group.

@@ -26,9 +26,6 @@ func receiveDuplicates(f *fleet) {
 	}
 
 	f.awaitOutputs(entries)
-
-	// An output can arrive before its Publish has returned. A stop would fail that call, and the other instance would repeat it.
-	require.EventuallyWithin(f.t, patience, "all outputs are deleted", func() bool { return f.db.Count(f.t, "inbox_outputs") == 0 })
 	f.stop()
 	f.stop()
 	f.judgeOutputs(entries)
