@@ -50,13 +50,16 @@ func (e txTimeoutError) Error() string {
 
 func (txTimeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// explainTimeout adds the transaction's timeout to a handler's error, which may only say that the connection is closed.
-func (c *Call) explainTimeout(ctx context.Context, err error) error {
+// explainHandlerError adds the transaction's timeout to a handler's error, which may only say that the connection is
+// closed, or that a context is cancelled. Without that timeout, a cancellation is the handler's own.
+func (c *Call) explainHandlerError(ctx context.Context, err error) error {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		<-ctx.Done() // the handler's context has a separate timer, which may have fired first
 	}
 
 	if ctx.Err() == nil || c.Watchdog.Err() != nil {
+		c.noteOwnCancellation(err)
+
 		return err
 	}
 

@@ -67,10 +67,10 @@ func (sc *Scope) checkUsable(ctx context.Context) error {
 	sp := sc.savepoint
 
 	switch {
+	case ctx.Err() != nil && !sc.session.mustRetry: // ErrMustRetry explains why the handler's context has ended
+		return ctx.Err()
 	case sc.session.failure != nil:
 		return sc.session.handlerError()
-	case ctx.Err() != nil:
-		return ctx.Err()
 	case sp == nil || !sp.ended:
 		return nil
 	case sp.abortedBy != nil:

@@ -52,7 +52,7 @@ func (c *conn) pass(boundary string, call call) error {
 
 	switch kind {
 	case ErrorBefore:
-		return errors.Join(injected(kind, boundary), run(call.refuse))
+		return errors.Join(c.connector.injected(kind, boundary), run(call.refuse))
 	case DropBefore:
 		c.drop()
 
@@ -63,7 +63,7 @@ func (c *conn) pass(boundary string, call call) error {
 		return err
 	}
 
-	err := errors.Join(injected(kind, boundary), run(call.undo))
+	err := errors.Join(c.connector.injected(kind, boundary), run(call.undo))
 	if kind == DropAfter {
 		c.drop()
 	}

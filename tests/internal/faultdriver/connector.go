@@ -53,6 +53,9 @@ func (f Fault) String() string { return fmt.Sprintf("%s %d", f.Kind, f.At) }
 //
 // It is safe for concurrent use, but the count is only meaningful if the calls are made in a fixed order.
 type Connector struct {
+	// Disguise, if set, is also wrapped by every error that wraps ErrInjected. Set it before the first connection.
+	Disguise error
+
 	inner driver.Connector
 
 	mu     sync.Mutex
@@ -139,7 +142,7 @@ func (c *Connector) next(boundary string) Kind {
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	kind := c.next("connect")
 	if kind == ErrorBefore || kind == DropBefore {
-		return nil, injected(kind, "connect")
+		return nil, c.injected(kind, "connect")
 	}
 
 	inner, err := c.open(ctx)
@@ -148,7 +151,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 
 	if kind != 0 {
-		return nil, errors.Join(injected(kind, "connect"), inner.Close())
+		return nil, errors.Join(c.injected(kind, "connect"), inner.Close())
 	}
 
 	return &conn{inner: inner, connector: c, stmts: make(map[*stmt]bool)}, nil
@@ -210,10 +213,15 @@ func (c *Connector) CloseIdle() error {
 	return errors.Join(errs...)
 }
 
-func injected(kind Kind, boundary string) error {
+func (c *Connector) injected(kind Kind, boundary string) error {
+	err := fmt.Errorf("%w: %s %s", ErrInjected, kind, boundary)
 	if kind == DropAfter {
-		return fmt.Errorf("%w: %s %s: %w", ErrInjected, kind, boundary, io.ErrUnexpectedEOF)
+		err = fmt.Errorf("%w: %w", err, io.ErrUnexpectedEOF)
 	}
 
-	return fmt.Errorf("%w: %s %s", ErrInjected, kind, boundary)
+	if c.Disguise != nil {
+		err = fmt.Errorf("%w: %w", err, c.Disguise)
+	}
+
+	return err
 }

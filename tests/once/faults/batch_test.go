@@ -27,13 +27,25 @@ const seed = 20240229
 func TestFaultsWhileABatchIsDelivered(t *testing.T) {
 	t.Parallel()
 
+	enumerateInBatches(t, scenario{})
+}
+
+func TestFaultsThatLookLikeCancellationsWhileABatchIsDelivered(t *testing.T) {
+	t.Parallel()
+
+	enumerateInBatches(t, scenario{cancelled: true})
+}
+
+func enumerateInBatches(t *testing.T, faults scenario) {
+	t.Helper()
+
 	values := routerValues(t)
 
-	for _, engine := range testdb.Sample(t, "", scenario{}.engines(1)...) {
+	for _, engine := range testdb.Sample(t, "", faults.engines(1)...) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 
-			s := newStage(t, engine, scenario{}, values)
+			s := newStage(t, engine, faults, values)
 			random := rand.New(rand.NewPCG(seed, 0))
 			boundaries := s.runBatch()
 			pairs := 0
@@ -101,6 +113,8 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 		defer msg.Nack() // see stage.deliver
 
 		out, err := handler(msg)
+		requireLogged(s.t, err)
+
 		if err == nil {
 			sent[i].sets = append(sent[i].sets, out)
 		}

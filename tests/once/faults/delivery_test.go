@@ -216,6 +216,8 @@ func (s *stage) deliver(p process, event string, sent *outputs) error {
 	defer msg.Nack()
 
 	out, err := p.inbox.Middleware(s.handle)(msg)
+	requireLogged(s.t, err)
+
 	if err == nil {
 		sent.sets = append(sent.sets, out)
 	} else if len(out) > 0 {

@@ -1,6 +1,6 @@
 // Package faults_test delivers events while calls of the database fail: every single call, in every way, and
 // combinations of two. In all cases, the handler's effects must be committed once, and its outputs must have the UUIDs
-// that were committed.
+// that were committed. Every failed delivery must return an error that Watermill's router logs.
 package faults_test
 
 import (
@@ -43,6 +43,7 @@ type scenario struct {
 	outbox     bool
 	warm       bool // the process has handled some events and skipped one before
 	duplicate  bool // the event was handled before
+	cancelled  bool // the faults match context.Canceled, although nothing has cancelled the delivery
 	longLived  bool // one process handles all events
 	anyEngine  bool // the engines are the same in this, so SQLite and MySQL take turns in a sample
 }
@@ -75,6 +76,7 @@ func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
 		{name: "with_an_outbox", outbox: true, anyEngine: true},
 		{name: "of_a_duplicate", duplicate: true, anyEngine: true},
 		{name: "of_a_duplicate_among_others", duplicate: true, warm: true},
+		{name: "that_look_like_cancellations", cancelled: true, warm: true, outbox: true},
 	}
 
 	values := routerValues(t)

@@ -98,6 +98,7 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 	})
 	deliver := func(event string) error {
 		_, err := handler(message.NewMessage(event, nil))
+		requireLogged(t, err)
 
 		return err
 	}

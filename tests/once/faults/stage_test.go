@@ -3,6 +3,7 @@ package faults_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -35,7 +36,12 @@ func newStage(t *testing.T, engine testdb.Engine, s scenario, values context.Con
 	db.EffectsTable(t)
 	db.Exec(t, "CREATE TABLE "+db.Table("outbox")+" (event text NOT NULL, uuid text NOT NULL)")
 
-	return &stage{scenario: s, t: t, db: db, connector: connect(t, db), values: values}
+	connector := connect(t, db)
+	if s.cancelled {
+		connector.Disguise = context.Canceled
+	}
+
+	return &stage{scenario: s, t: t, db: db, connector: connector, values: values}
 }
 
 func (s *stage) newEvent() string {
@@ -72,9 +78,29 @@ func connect(t *testing.T, db *testdb.DB) *faultdriver.Connector {
 	return c
 }
 
-// handle writes one effect with the transaction and one in a savepoint, and returns outputs that are different in each
-// run.
+// requireLogged fails the test if the router would not log a delivery's error. No handler of this suite returns a
+// cancellation, and no message is cancelled.
+func requireLogged(t *testing.T, err error) {
+	t.Helper()
+
+	if errors.Is(err, context.Canceled) {
+		t.Errorf("the router would not log this failure: %v", err)
+	}
+}
+
+// handle calls write, and reports its failure as a fault. A handler's own cancellation would be quiet without the inbox too.
 func (s *stage) handle(msg *message.Message) ([]*message.Message, error) {
+	outputs, err := s.write(msg)
+	if s.cancelled && errors.Is(err, context.Canceled) {
+		return nil, fmt.Errorf("%w: %s", faultdriver.ErrInjected, err.Error())
+	}
+
+	return outputs, err
+}
+
+// write writes one effect with the transaction and one in a savepoint, and returns outputs that are different in each
+// run.
+func (s *stage) write(msg *message.Message) ([]*message.Message, error) {
 	ctx := msg.Context()
 	insert := s.db.Bind("INSERT INTO " + s.db.Table("effects") + " (event, note) VALUES ($1, $2)")
 

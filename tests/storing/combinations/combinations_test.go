@@ -1,6 +1,7 @@
 // Package combinations_test runs seeded random histories against a real inbox and against a model, and compares the two
 // after each step. A history has deliveries, duplicates, collisions, scripted failures, operator actions and restarts.
 // The model counts the copies of each output: one for a commit, and one more for a publish whose confirmation is lost.
+// No failure of a live delivery may be silent, whatever its cause.
 //
 // To cover another option or middleware, add a feature to features_test.go and use it in a wiring below. The flag -seed
 // selects other histories. With INBOX_TEST_ALL, histories are longer, run on all engines, and include random wirings.

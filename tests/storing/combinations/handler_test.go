@@ -3,6 +3,7 @@ package combinations_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"slices"
 	"time"
@@ -22,9 +23,11 @@ const (
 	reject     action = "Reject"
 	retryAfter action = "RetryAfter"
 	skip       action = "ErrSkip"
-	hang       action = "hang"    // ignores its context, and writes after its timeout
-	outlast    action = "outlast" // writes after the end of its context
-	giveUp     action = "give up" // returns nil at the end of its context
+	timeOut    action = "time out" // returns the error of a query that has met its own deadline
+	tolerate   action = "tolerate" // continues after a statement that it has cancelled, which fails the attempt
+	hang       action = "hang"     // ignores its context, and writes after its timeout
+	outlast    action = "outlast"  // writes after the end of its context
+	giveUp     action = "give up"  // returns nil at the end of its context
 )
 
 // script is the behaviour of the handler for one event. It only changes while the service is idle.
@@ -95,7 +98,7 @@ func (s *service) newHandler() message.HandlerFunc {
 
 			return nil, s.insert(ctx, s.Inbox.DB(), forbiddenEffect+msg.UUID)
 		case script.early && script.action != succeed:
-			return nil, script.action.perform(ctx)
+			return nil, s.perform(ctx, script.action)
 		}
 
 		if err := write(msg); err != nil || !s.has(outputs) {
@@ -116,7 +119,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 				return err
 			}
 
-			return s.scriptOf(msg.UUID).action.perform(msg.Context())
+			return s.perform(msg.Context(), s.scriptOf(msg.UUID).action)
 		}
 	case s.has(repository):
 		return func(msg *message.Message) error {
@@ -153,7 +156,7 @@ func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message
 			return err
 		}
 
-		if err := s.scriptOf(msg.UUID).action.perform(ctx); err != nil {
+		if err := s.perform(ctx, s.scriptOf(msg.UUID).action); err != nil {
 			return err
 		}
 	}
@@ -190,8 +193,29 @@ func (s *service) insert(ctx context.Context, db executor, effect string) error 
 	return s.WriteEffect(ctx, db, effect)
 }
 
-func (a action) perform(ctx context.Context) error {
+// cancellingValue cancels the statement whose argument it is.
+type cancellingValue context.CancelFunc
+
+func (cancel cancellingValue) Value() (driver.Value, error) {
+	cancel()
+
+	return nil, context.Canceled
+}
+
+func (s *service) perform(ctx context.Context, a action) error {
 	switch a {
+	case timeOut:
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+		defer cancel()
+
+		return s.Inbox.DB().QueryRowContext(ctx, s.SlowQuery()).Scan(new(string))
+	case tolerate:
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		_, _ = s.Inbox.DB().ExecContext(ctx, s.InsertEffect(), cancellingValue(cancel))
+
+		return nil
 	case fail:
 		return errScripted
 	case panics:

@@ -278,12 +278,20 @@ func (h history) handleElsewhere(i int) {
 }
 
 func (h history) randomAction() action {
-	return h.pick(succeed, succeed, succeed, fail, fail, panics, reject, reject, retryAfter, skip)
+	return h.pick(succeed, succeed, succeed, fail, fail, panics, reject, reject, retryAfter, skip, timeOut, tolerate)
 }
 
 func (h history) rescript(e *event, a action) {
+	if a == timeOut && h.service.Engine.Dialect == inbox.MySQL { // its query would move the handler to SERIALIZABLE
+		a = tolerate
+	}
+
 	w := h.model.wiring
 	e.script = script{action: a, early: h.oneIn(3), once: h.oneIn(2), undoes: h.oneIn(4) && w.has(failingInTx)}
+
+	if (a == timeOut || a == tolerate) && !w.wrapsHandler() { // in front of InTx, their statements would use the pool
+		e.early = false
+	}
 
 	switch {
 	case w.wrapsHandler() && (w.has(oneConnection) || h.service.Engine.Dialect == inbox.SQLite): // Once refuses that

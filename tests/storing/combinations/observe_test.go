@@ -28,6 +28,7 @@ type observation struct {
 	Returned, Sent, SentForbidden                            int // copies that the broker has received
 	PoisonCopies, PoisonEffects                              int
 	Nacks                                                    int // of the ordinary service's failed handlers
+	SilentFailures                                           int // errors of live deliveries that the router does not log; the model never expects any
 	KeptCollision                                            bool
 }
 

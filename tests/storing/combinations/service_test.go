@@ -3,6 +3,7 @@ package combinations_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -79,6 +80,8 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	if w.has(oneConnection) {
 		db.SetMaxOpenConns(1)
 	}
+
+	s.router.AddMiddleware(s.countSilentFailures)
 
 	if w.mode == ordinary {
 		s.router.AddMiddleware(inbox.FailuresOnly(nil))
@@ -222,6 +225,20 @@ func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.Ha
 	sub, err := s.Inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
 
 	return sub, inbox.RecordErrors(h), err
+}
+
+// countSilentFailures sees the errors that the router gets. No script returns a cancellation of its own.
+func (s *service) countSilentFailures(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		ctx := msg.Context()
+
+		outputs, err := h(msg)
+		if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+			s.note(msg.UUID, func(o *observation) { o.SilentFailures++ })
+		}
+
+		return outputs, err
+	}
 }
 
 // countFailure counts a nack that the event's script explains, and reports whether it does.

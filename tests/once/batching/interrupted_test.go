@@ -1,0 +1,55 @@
+package batching_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// Watermill's router would not log an error that matches context.Canceled.
+func TestAnInterruptedQueryInABatch(t *testing.T) {
+	t.Parallel()
+
+	for name, interrupt := range map[string]func(ctx context.Context, query func(context.Context) error) error{
+		"a timeout": func(ctx context.Context, query func(context.Context) error) error {
+			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+			defer cancel()
+
+			return query(ctx)
+		},
+		"a tolerated cancellation": func(ctx context.Context, query func(context.Context) error) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer time.AfterFunc(200*time.Millisecond, cancel).Stop()
+
+			_ = query(ctx)
+
+			return nil
+		},
+	} {
+		testdb.ForEach(t, testdb.All, name+" fails only its own event, with an error that is logged", func(t *testing.T, db *testdb.DB) {
+			s := newStation(t, db)
+			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
+				if msg.UUID != "e2" {
+					return nil, nil
+				}
+
+				return nil, interrupt(msg.Context(), func(ctx context.Context) error {
+					return s.ib.DB().QueryRowContext(ctx, db.SlowQuery()).Scan(new(string))
+				})
+			}
+			t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
+
+			results := s.together(t, message.NewMessage("e1", nil), message.NewMessage("e2", nil), message.NewMessage("e3", nil))
+			require.OK(t, errors.Join(results[0].err, results[2].err))
+			require.ErrorNames(t, results[1].err, "interrupted by its context")
+			require.Equal(t, "the error is a cancellation", errors.Is(results[1].err, context.Canceled), false)
+			db.RequireOnce(t, "e1", "e3")
+		})
+	}
+}
