@@ -50,6 +50,8 @@ type Ledger interface {
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
 	// Steps returns the saved results of an event's steps (see [Step]), oldest first.
 	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
+	// Step returns the event's step with exactly that name, or nil.
+	Step(ctx context.Context, tx *Tx, key identity.Key, name string) (*Step, error)
 	// KeepStep saves the result of a step, unless the step already has a result.
 	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
 	// HasMessage reports whether an event's message is stored. If lock is set, it also locks the message, waiting if
@@ -145,3 +147,13 @@ type Step struct {
 
 // ScanStep reads the columns name and result.
 func ScanStep(rows *sql.Rows, s *Step) error { return rows.Scan(&s.Name, &s.Result) }
+
+// GetStep returns the step that a statement finds, or nil. The statement has the columns of [ScanStep].
+func GetStep(ctx context.Context, tx *Tx, statement string, args ...any) (*Step, error) {
+	steps, err := Rows(ctx, tx, ScanStep, statement, args...)
+	if err != nil || len(steps) == 0 {
+		return nil, err
+	}
+
+	return &steps[0], nil
+}

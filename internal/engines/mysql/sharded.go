@@ -172,6 +172,17 @@ func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]s
 		routedArgs(tx, key[:])...)
 }
 
+// Step returns the event's step of that name, or nil.
+func (e Sharded) Step(ctx context.Context, tx *store.Tx, key identity.Key, name string) (*store.Step, error) {
+	if !isRouted(tx) {
+		return e.Engine.Step(ctx, tx, key, name)
+	}
+
+	return store.GetStep(ctx, tx,
+		`SELECT step, result FROM {steps} WHERE step = ? AND "key" = ? AND shard_key = ?`,
+		routedArgs(tx, name, key[:])...)
+}
+
 // KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
 func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
 	values := `VALUES (?, ?, ?, ?)`

@@ -18,6 +18,12 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 		`SELECT s.step, s.result FROM {steps} AS s WHERE s.key = ? ORDER BY s.made_at`, key[:])
 }
 
+// Step returns the event's step of that name, or nil.
+func (Engine) Step(ctx context.Context, tx *store.Tx, key identity.Key, name string) (*store.Step, error) {
+	return store.GetStep(ctx, tx,
+		`SELECT s.step, s.result FROM {steps} AS s WHERE s.key = ? AND s.step = ?`, key[:], name)
+}
+
 // KeepStep keeps the first result of a step.
 func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
 	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`,

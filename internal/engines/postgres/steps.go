@@ -18,6 +18,12 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 		`SELECT step, result FROM {steps} WHERE key = $1 ORDER BY made_at`, key.String())
 }
 
+// Step returns the event's step of that name, or nil.
+func (Engine) Step(ctx context.Context, tx *store.Tx, key identity.Key, name string) (*store.Step, error) {
+	return store.GetStep(ctx, tx,
+		`SELECT step, result FROM {steps} WHERE key = $1 AND step = $2`, key.String(), name)
+}
+
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
 	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`,

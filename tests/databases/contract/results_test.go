@@ -103,6 +103,24 @@ var results = []contract{
 		},
 	},
 	{
+		sentence: "reads a step only by its event and its exact name",
+		when: once(each(func(w *world, tx *store.Tx, e event) (bool, error) {
+			for _, other := range []string{"Charge", "chargé", "charge ", "ch%"} {
+				if found, err := w.Step(w.ctx, tx, e.key, other); err != nil || found != nil {
+					return false, err
+				}
+			}
+
+			found, err := w.Step(w.ctx, tx, e.key, "charge")
+
+			return found != nil, err
+		})),
+		rows: []row{
+			{"with the step", step, returned},
+			{"without a step", processed, unchanged},
+		},
+	},
+	{
 		sentence: "finds steps by their prefix",
 		when: once(func(w *world, tx *store.Tx) (store.Keys, error) {
 			steps, err := w.StepsWithPrefix(w.ctx, tx, w.keys(), "ch")

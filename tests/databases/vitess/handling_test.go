@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,6 +61,45 @@ func TestAllRowsOfAnEventAreOnItsShard(t *testing.T) {
 						perCharge*db.Int(t, "SELECT COUNT(*) FROM "+s.charges))
 				}
 			}
+		})
+	}
+}
+
+func TestARetryGetsTheResultOfEachStepByItsExactName(t *testing.T) {
+	t.Parallel()
+
+	names := []string{"mail", "Mail", "maíl", "mail ", "it's ? \\"}
+
+	for _, keyType := range []string{"integer", "text"} {
+		t.Run(keyType, func(t *testing.T) {
+			t.Parallel()
+
+			var calls atomic.Int64
+
+			s := newService(t, shop, keyType)
+			callAll := func(msg *message.Message) ([]*message.Message, error) {
+				for _, name := range names {
+					result, err := inbox.Once(msg.Context(), name, func(context.Context) ([]byte, error) {
+						calls.Add(1)
+
+						return []byte(name), nil
+					})
+					if err != nil || string(result) != name {
+						t.Errorf("step %q: got %q, %v", name, result, err)
+					}
+				}
+
+				return nil, errDeclined
+			}
+
+			for range 2 {
+				_, err := s.ib.Middleware(callAll)(order("direct", lowCustomer))
+				require.ErrorIs(t, err, errDeclined)
+			}
+
+			s.consume(t, "stored", callAll, inbox.WithMaxAttempts(2)).Deliver(t, order("stored", highCustomer))
+			s.awaitIdle(t)
+			require.Equal(t, "calls", int(calls.Load()), 2*len(names))
 		})
 	}
 }

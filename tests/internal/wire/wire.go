@@ -14,6 +14,7 @@ import (
 type Wire struct {
 	Dialed     atomic.Int64 // connections that clients have asked for
 	RoundTrips atomic.Int64 // requests that a server has begun to answer
+	Received   atomic.Int64 // bytes that servers have sent
 
 	listener  net.Listener
 	untilCut  atomic.Int64           // transfers, see CutAt
@@ -81,9 +82,11 @@ func (w *Wire) accept() {
 
 		var asked atomic.Bool
 
-		w.pipes.Go(func() { w.pipe(h, client, server, func() { asked.Store(true) }) })
+		w.pipes.Go(func() { w.pipe(h, client, server, func(int) { asked.Store(true) }) })
 		w.pipes.Go(func() {
-			w.pipe(h, server, client, func() {
+			w.pipe(h, server, client, func(bytes int) {
+				w.Received.Add(int64(bytes))
+
 				if asked.Swap(false) {
 					w.RoundTrips.Add(1)
 				}
@@ -104,7 +107,7 @@ func (w *Wire) dial() (net.Conn, error) {
 const atOnce = 32 << 10
 
 // pipe calls passing before it passes bytes on.
-func (w *Wire) pipe(h *host, from, to net.Conn, passing func()) {
+func (w *Wire) pipe(h *host, from, to net.Conn, passing func(bytes int)) {
 	defer func() {
 		if h.gone.Load() {
 			_, _ = io.Copy(io.Discard, from)
@@ -141,7 +144,7 @@ func (w *Wire) pipe(h *host, from, to net.Conn, passing func()) {
 		}
 
 		if n > 0 {
-			passing()
+			passing(n)
 		}
 
 		if text := w.lastWords.Load(); text != nil && bytes.Contains(bytes.ToLower(buffer[:n]), *text) && w.lastWords.CompareAndSwap(text, nil) {
