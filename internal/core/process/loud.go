@@ -5,17 +5,18 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// keepLoud returns the error of a failed call. Watermill's router logs no error that matches context.Canceled, so such
-// an event could repeat for ever without a trace. The result therefore matches that error only where it would without
-// the inbox: the call is cancelled, or the user's code has returned a cancellation of its own.
+// keepLoud returns the error of a failed attempt. Watermill's router logs no error that matches context.Canceled, so
+// such an event could repeat for ever without a trace. The result therefore matches that error only where it would
+// without the inbox: the call is cancelled, or the user's code has returned a cancellation of its own.
 func (c *Call) keepLoud(err error) error {
-	if err == nil || c.hasOwnCancellation || c.isCancelled() {
+	if !errors.Is(err, context.Canceled) || c.hasOwnCancellation || c.isCancelled() {
 		return err
 	}
 
-	return routed.Loud(err)
+	return loudError{err}
 }
 
 // noteOwnCancellation gets the error of [Call].Run. Under the middleware, Run also does the inbox's work after the
@@ -25,7 +26,7 @@ func (c *Call) noteOwnCancellation(err error) {
 		err = c.handlerErr
 	}
 
-	c.hasOwnCancellation = errors.Is(err, context.Canceled)
+	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !errors.Is(err, session.ErrEarlierStatement)
 }
 
 // isCancelled reports whether the call's context is cancelled, or its handler is being stopped. In a shutdown, a preset
@@ -35,5 +36,12 @@ func (c *Call) isCancelled() bool {
 		errors.Is(routed.SubscriptionOf(c.Context).Err(), context.Canceled)
 }
 
-// IsCancelled implements [session.Handler].
-func (m *Member) IsCancelled() bool { return m.Call.isCancelled() }
+// loudError has the text of its error, and matches everything that this error matches, except for context.Canceled. It
+// has no Unwrap method, through which errors.Is would find the cancellation.
+type loudError struct{ error }
+
+func (e loudError) Is(target error) bool {
+	return target != context.Canceled && errors.Is(e.error, target) //nolint:errorlint // the target is not wrapped
+}
+
+func (e loudError) As(target any) bool { return errors.As(e.error, target) }

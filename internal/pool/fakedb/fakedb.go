@@ -90,14 +90,11 @@ func (s *Server) take() (received []string) {
 
 // Handler is a session.Handler whose answers the test sets.
 type Handler struct {
-	Returned, Cancelled, Guards, UnlockedEarly, UnfitIsolation atomic.Bool
+	Returned, Guards, UnlockedEarly, UnfitIsolation atomic.Bool
 }
 
 // Open reports that the handler has not returned.
 func (h *Handler) Open() bool { return !h.Returned.Load() }
-
-// IsCancelled returns Cancelled.
-func (h *Handler) IsCancelled() bool { return h.Cancelled.Load() }
 
 // GuardsStatements returns Guards.
 func (h *Handler) GuardsStatements() bool { return h.Guards.Load() }

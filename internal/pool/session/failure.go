@@ -26,6 +26,11 @@ var errIgnoredFailure = errors.New("inbox: the handler continued after a failed 
 var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
 	"and the inbox calls the handler again")
 
+// ErrEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
+// interrupted. On a pool, only that statement would have failed. The error also wraps that statement's error, which
+// ends a repository's retry loop.
+var ErrEarlierStatement = errors.New("an earlier statement has failed")
+
 // Check returns nil if the transaction can still be used and committed, and otherwise the reason.
 func (s *Session) Check() error {
 	s.mu.Lock()

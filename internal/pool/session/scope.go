@@ -14,8 +14,6 @@ import (
 type Handler interface {
 	// Open reports whether the handler is still running.
 	Open() bool
-	// IsCancelled reports whether the handler's message is cancelled, as in a shutdown.
-	IsCancelled() bool
 	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the
 	// transaction.
 	GuardsStatements() bool

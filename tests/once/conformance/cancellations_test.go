@@ -209,16 +209,16 @@ func TestATimeoutIsNoCancellation(t *testing.T) {
 }
 
 // An interruption between two rows costs no transaction, so these handlers may also succeed.
-func TestAToleratedCancellationCancelsNothingElse(t *testing.T) {
+func TestAToleratedCancellationFailsLoudly(t *testing.T) {
 	t.Parallel()
 
-	forEachSlowRead(t, "neither a later statement", func(t *testing.T, s *fixture.Service, read slowRead) {
+	forEachSlowRead(t, "in a later statement", func(t *testing.T, s *fixture.Service, read slowRead) {
 		err := s.Handle(read.name, func(ctx context.Context) error {
 			_ = cancelling(ctx, read.run)
 
 			err := s.Write(ctx, read.name)
-			if ctx.Err() == nil { // the inbox cancels a handler whose connection turns out to be broken
-				requireNoCancellation(t, "the later statement's error", err)
+			if err != nil && !read.onDriver { // or a repository's retry loop would never end
+				require.ErrorIs(t, err, context.Canceled)
 			}
 
 			return err
@@ -227,7 +227,7 @@ func TestAToleratedCancellationCancelsNothingElse(t *testing.T) {
 		require.Equal(t, "committed", s.Effects(t)[read.name] == 1, err == nil)
 	})
 
-	forEachSlowRead(t, "nor the commit", func(t *testing.T, s *fixture.Service, read slowRead) {
+	forEachSlowRead(t, "in the commit", func(t *testing.T, s *fixture.Service, read slowRead) {
 		err := s.Handle(read.name, func(ctx context.Context) error {
 			err := s.Write(ctx, read.name)
 			_ = cancelling(ctx, read.run)
@@ -286,15 +286,10 @@ func TestACancellationStaysQuiet(t *testing.T) {
 	})
 }
 
-// cancelledPublisher is a client whose own context has ended.
-type cancelledPublisher struct{ message.Publisher }
-
-func (cancelledPublisher) Publish(string, ...*message.Message) error { return context.Canceled }
-
 func TestAFailedAttemptLeavesATrace(t *testing.T) {
 	t.Parallel()
 
-	type handler func(ctx context.Context, s *fixture.Service, events message.Publisher) error
+	type handler func(ctx context.Context, s *fixture.Service) error
 
 	slowQuery := func(s *fixture.Service) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -306,13 +301,15 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 		handle handler
 		traces int
 	}{
-		"after a query's timeout": {func(ctx context.Context, s *fixture.Service, _ message.Publisher) error {
+		"after a query's timeout": {func(ctx context.Context, s *fixture.Service) error {
 			return timingOut(ctx, slowQuery(s))
 		}, 1},
-		"after a publisher's cancellation": {func(ctx context.Context, _ *fixture.Service, events message.Publisher) error {
-			return events.Publish("invoices", message.NewMessageWithContext(ctx, "invoice", nil))
+		"after a tolerated cancellation": {func(ctx context.Context, s *fixture.Service) error {
+			_ = cancelling(ctx, slowQuery(s))
+
+			return s.Write(ctx, "e1")
 		}, 1},
-		"except for the handler's own cancellation": {func(ctx context.Context, s *fixture.Service, _ message.Publisher) error {
+		"except for the handler's own cancellation": {func(ctx context.Context, s *fixture.Service) error {
 			return cancelling(ctx, slowQuery(s))
 		}, 0},
 	} {
@@ -320,15 +317,12 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 			s, poisonTopic := fixture.New(t, db), running.NewPubSub(t)
 			poisoned := running.Collect(t, poisonTopic, "poison")
 
-			events, err := s.Inbox.Publisher("events", cancelledPublisher{poisonTopic})
-			require.OK(t, err)
-
 			queue, err := middleware.PoisonQueueWithFilter(poisonTopic, "poison", func(err error) bool { return !errors.Is(err, context.Canceled) })
 			require.OK(t, err)
 
 			log, plain, queued := fixture.NewLog(), running.NewBroker(), running.NewBroker()
 			router := message.NewDefaultRouter(log)
-			handle := func(msg *message.Message) error { return c.handle(msg.Context(), s, events) }
+			handle := func(msg *message.Message) error { return c.handle(msg.Context(), s) }
 
 			router.AddConsumerHandler("plain", "orders", plain, handle).AddMiddleware(s.Inbox.Middleware)
 			router.AddConsumerHandler("queued", "orders", queued, handle).AddMiddleware(queue, s.Inbox.Middleware)
