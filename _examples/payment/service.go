@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -65,7 +66,9 @@ func (c *cashier) charge(msg *message.Message) error {
 		return whatNext(ctx, fmt.Errorf("charging for order %d: %w", o.Number, err))
 	}
 
-	receipt, err := c.call(ctx, "/receipts", inbox.KeyOf(event).String()+"/receipt", msg.Payload) // a key is for one call
+	receiptKey := uuid.NewSHA1(uuid.UUID(inbox.KeyOf(event)), []byte("receipt")) // a key is for one call
+
+	receipt, err := c.call(ctx, "/receipts", receiptKey.String(), msg.Payload)
 	if err != nil {
 		return whatNext(ctx, fmt.Errorf("the receipt for order %d: %w", o.Number, err))
 	}

@@ -32,6 +32,34 @@ func TestGoZero(t *testing.T) {
 		db.RequireOnce(t)
 	})
 
+	testdb.ForEach(t, engines, "a function that fails needs the deferred Rollback", func(t *testing.T, db *testdb.DB) {
+		s := fixture.New(t, db, fixture.Consumer("billing"))
+
+		// The handler tolerates the function's error.
+		handle := func(rollsBack bool) error {
+			return s.Handle("order", func(ctx context.Context) error {
+				tx, err := s.Inbox.DB().BeginTx(context.WithoutCancel(ctx), nil)
+				if err != nil {
+					return err
+				}
+
+				t.Cleanup(func() { _ = tx.Rollback() })
+
+				if rollsBack {
+					defer func() { _ = tx.Rollback() }()
+				}
+
+				_, err = sqlx.NewSessionFromTx(tx).ExecCtx(ctx, db.InsertEffect(), "never committed")
+
+				return err
+			})
+		}
+
+		require.ErrorNames(t, handle(false), "neither committed nor rolled back")
+		require.OK(t, handle(true))
+		db.RequireOnce(t)
+	})
+
 	testdb.ForEach(t, engines, "a session of BeginTx joins", func(t *testing.T, db *testdb.DB) {
 		pool, err := sqlx.NewSqlConn(db.Engine.Driver, db.DSN).RawDB()
 		require.OK(t, err)

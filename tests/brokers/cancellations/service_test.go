@@ -33,7 +33,7 @@ func returnsNone(context.Context, error) bool { return false }
 func returnsAll(context.Context, error) bool  { return true }
 
 func returnsACancellation(ctx context.Context, err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled)
+	return err != nil && (errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled))
 }
 
 // The results of a run.

@@ -34,7 +34,7 @@ func TestAClientThatDropsItsOwnTimeout(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "with jetstream",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Wrap each call in `context.WithTimeout`"},
+		quotes:  []string{"Wrap each call to another service in `context.WithTimeout`"},
 		engines: engines,
 		run:     func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungJetStream(t)) },
 		problem: "map[]",

@@ -84,7 +84,7 @@ func (s *shop) handleOneStoredOrder(calls func(ctx context.Context) error) {
 		}
 
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
-	}).AddMiddleware(inbox.RecordErrors)
+	})
 	s.run()
 	s.deliver(newOrder(0))
 	require.Eventually(s.t, "the event's end", func() bool { return len(s.db.Effects(s.t))+len(testdb.Dead(s.t, s.ib)) > 0 })

@@ -319,7 +319,7 @@ func pushInAnErrgroup(t *testing.T, s *shop) string {
 			ctx = msg.Context()
 		}
 
-		if err := pushes.Wait(); errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled) {
+		if err := pushes.Wait(); err != nil && (errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled)) {
 			return err
 		}
 

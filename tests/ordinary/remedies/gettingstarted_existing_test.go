@@ -30,7 +30,7 @@ func TestGettingStartedOnAnExistingService(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "PlainOnly for a slow handler",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"wrap `Retry`, `ib.Middleware` and `Timeout` in `inbox.PlainOnly`"},
+		quotes:  []string{"Replace the guide's line of middlewares with this line."},
 		run:     slowMove{withoutPlainOnly: true}.run,
 		problem: "1 effects, 0 repeated, 1 poisoned, 1 invoices, waits in a transaction: true",
 		want:    moved,
@@ -81,12 +81,11 @@ func (m slowMove) run(t *testing.T, s *shop) string {
 	}
 
 	s.expected = []string{"dead-letter"} // the bad order
-	s.open()
 
-	if !m.withoutPlainOnly {
-		s.middlewares = []message.HandlerMiddleware{
-			inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), inbox.PlainOnly(s.ib.Middleware), inbox.PlainOnly(s.timeout),
-		}
+	if m.withoutPlainOnly {
+		s.open()
+	} else {
+		s.openForSlowHandler()
 	}
 
 	opts := []inbox.SubscriberOption{
@@ -115,7 +114,7 @@ func (m slowMove) run(t *testing.T, s *shop) string {
 		}
 
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return invoiceAndFailOnce(s, msg) })
-	}).AddMiddleware(inbox.RecordErrors)
+	})
 	stop := s.run()
 
 	require.OK(t, source.Publish("orders", newOrder(0), newOrder(1)))

@@ -11,7 +11,7 @@ import (
 type sendFunc func(ctx context.Context, order, idempotencyKey string) error
 
 func addMailer(router *message.Router, ib *inbox.Inbox, orders message.Subscriber, send sendFunc) error {
-	router.AddMiddleware(inbox.FailuresOnly(nil), inbox.PlainOnly(ib.Middleware)) // instead of the guide's line
+	router.AddMiddleware(inbox.FailuresOnly(nil), inbox.RecordErrors, inbox.PlainOnly(ib.Middleware)) // instead of the guide's line
 	router.AddPlugin(ib.Plugin)
 
 	stored, err := ib.Subscriber("mailer", orders)
@@ -27,7 +27,7 @@ func addMailer(router *message.Router, ib *inbox.Inbox, orders message.Subscribe
 		})
 
 		return err
-	}).AddMiddleware(inbox.RecordErrors)
+	})
 
 	return nil
 }

@@ -26,7 +26,7 @@ func TestStoreThenProcess(t *testing.T) {
 		name: "paying once beside a plain handler",
 		page: "docs/store-then-process.md",
 		quotes: []string{
-			"Otherwise they take the handler's failures",
+			"a bare `PoisonQueue` would **poison every first failure**",
 			"still charges each customer once",
 			"Send it `inbox.KeyOf(event)`",
 			"Each call needs its own name",
@@ -74,7 +74,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "giving the middleware to a handler without InTx",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"give it `AddMiddleware(inbox.RecordErrors, ib.Middleware)`, in this order"},
+		quotes: []string{"give it `AddMiddleware(ib.Middleware)`, after the router has got its middlewares"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -117,7 +117,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "skipping a stored event",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"so that the inbox can save its errors"},
+		quotes: []string{"so that the inbox can save the handler's errors"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 			s.addSlowHandler(s.callThenWrite(func(msg *message.Message) error {
@@ -257,8 +257,13 @@ func (s *shop) openForSlowHandler() {
 	s.t.Helper()
 	s.open()
 
-	for i, m := range s.middlewares {
-		s.middlewares[i] = inbox.PlainOnly(m)
+	s.middlewares = []message.HandlerMiddleware{
+		inbox.FailuresOnly(s.poisonQueue), inbox.RecordErrors,
+		inbox.PlainOnly(s.retry), inbox.PlainOnly(s.ib.Middleware), inbox.PlainOnly(s.timeout),
+	}
+
+	if s.isOrdinary {
+		s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), inbox.RecordErrors, inbox.PlainOnly(s.ib.Middleware)}
 	}
 }
 
@@ -272,10 +277,7 @@ func (s *shop) addSlowHandler(h message.NoPublishHandlerFunc, opts ...inbox.Subs
 	s.router.AddMiddleware(s.middlewares...) // before the handler's own middlewares
 	s.middlewares = nil
 
-	handler := s.router.AddConsumerHandler("billing", "orders", sub, h)
-	handler.AddMiddleware(inbox.RecordErrors)
-
-	return handler
+	return s.router.AddConsumerHandler("billing", "orders", sub, h)
 }
 
 // callThenWrite returns a handler that runs call, and then write in InTx. Each message's first write is rolled back.

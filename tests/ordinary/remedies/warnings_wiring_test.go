@@ -27,6 +27,13 @@ func TestWiringInWarnings(t *testing.T) {
 		problem: "2 effects, 1 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:    "transport-id for a producer whose ids repeat",
+		page:    "docs/warnings.md",
+		quotes:  []string{"check that the producer's id is unique to each event", "If the ids repeat, keep the UUID"},
+		run:     receiveSpanIDs,
+		problem: "1 effects, 0 repeated, 0 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
+	}, {
 		name:    "the wrong inbox",
 		page:    "docs/warnings.md",
 		quotes:  []string{"use the DB of the handler's inbox", "use the Publisher of the handler's inbox"},
@@ -80,6 +87,30 @@ func switchToTheProducersIDs(_ *testing.T, s *shop) string {
 
 	both[1].UUID = watermill.NewUUID()
 	s.deliver(both[1])
+
+	return s.summary()
+}
+
+// receiveSpanIDs has a producer whose CloudEvents of one span share their id.
+func receiveSpanIDs(t *testing.T, s *shop) string {
+	var inOneSpan []*message.Message
+
+	for number := range 2 {
+		event := fmt.Sprintf(`{"specversion":"1.0","type":"placed","source":"shop","id":"00f067aa0ba902b7","data":%d}`, number)
+		inOneSpan = append(inOneSpan, message.NewMessage(watermill.NewUUID(), []byte(event)))
+	}
+
+	before := newShop(t, testdb.OpenWithEffects(t, s.db.Engine), false)
+	before.deployUntilRegistered(inOneSpan[0]).awaitWarning("transport-id")
+
+	if s.follows {
+		s.open(inbox.WithoutWarnings("transport-id"))
+	} else {
+		s.open(inbox.WithKnownProducers())
+	}
+
+	s.start(s.charge)
+	s.deliver(inOneSpan...)
 
 	return s.summary()
 }

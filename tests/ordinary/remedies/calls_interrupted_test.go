@@ -1,0 +1,310 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestInterruptedCallsAndQueries(t *testing.T) {
+	t.Parallel()
+
+	followInBothWirings(t, []remedy{{
+		name:    "checking only a failed call for a cancellation",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Keep `err != nil` in this check."},
+		run:     succeedAfterACancellation,
+		problem: "map[]",
+		want:    "map[0:1]",
+	}, {
+		name:    "an optional read outside the transaction",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Give that read `inbox.WithoutTx(ctx)`", "Run such a read outside the transaction", "and does not see the handler's writes"},
+		run:     tolerateASlowRead,
+		problem: "map[]",
+		want:    "map[0:1]",
+	}, {
+		name:   "a needed query with its own timeout",
+		page:   "docs/getting-started.md",
+		quotes: []string{"its timeout is an ordinary failure"},
+		run:    returnASlowRead,
+		want:   "map[0:1], 0 poisoned",
+	}, {
+		name:    "an optional read under Subscriber",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"The same lines work there, both before `InTx` and inside it."},
+		run:     tolerateASlowReadUnderSubscriber,
+		problem: "map[]",
+		want:    "map[0:1]",
+	}, {
+		name:   "a slow CQRS handler through a shutdown",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"wrap the subscriber in the `SubscriberConstructor`, for this handler only", "Your other handlers work as before."},
+		run:    stopASlowCQRSHandler,
+		want:   "2 effects, 0 repeated, 0 poisoned",
+	}})
+
+	if testdb.OnlyMariaDB() == nil {
+		return
+	}
+
+	follow(t, []remedy{{
+		name:    "max_statement_time for a query that has timed out",
+		page:    "docs/databases.md",
+		quotes:  []string{"in the DSN limits that wait", "**also limits every other statement**"},
+		engines: testdb.OnlyMariaDB(),
+		run:     timeOutOnMariaDB,
+		problem: "the next event is handled: false, a slow report succeeds: true",
+		want:    "the next event is handled: true, a slow report succeeds: false",
+	}})
+}
+
+// succeedAfterACancellation has a call that ignores a shutdown, and succeeds too late to count as interrupted.
+func succeedAfterACancellation(t *testing.T, s *shop) string {
+	const lateness = 1500 * time.Millisecond
+
+	subscription, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+
+	call := func(ctx context.Context) error {
+		if subscription.Err() == nil {
+			shutDown()
+			<-ctx.Done()
+			<-time.After(lateness)
+		}
+
+		return nil
+	}
+
+	s.pool.SetDuration(t, "Grace", time.Millisecond)
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		ctx := msg.Context()
+		err := call(ctx)
+
+		isCancelled := errors.Is(err, context.Canceled) || errors.Is(ctx.Err(), context.Canceled)
+		if isCancelled && (err != nil || !s.follows) {
+			return err
+		}
+
+		return s.charge(msg)
+	})
+	s.run()
+
+	order := newOrder(0)
+	interrupted := order.Copy()
+	interrupted.SetContext(subscription)
+	s.source <- interrupted
+
+	select {
+	case <-interrupted.Acked():
+	case <-interrupted.Nacked():
+	}
+
+	s.deliver(order)
+
+	return fmt.Sprint(s.db.Effects(t))
+}
+
+// readSlowly is a repository's method that limits its query.
+func (s *shop) readSlowly(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+
+	return s.repo.QueryRowContext(ctx, s.db.SlowQuery()).Scan(new(string))
+}
+
+func tolerateASlowRead(t *testing.T, s *shop) string {
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		ctx := msg.Context()
+		if err := s.charge(msg); err != nil {
+			return err
+		}
+
+		if s.follows {
+			ctx = inbox.WithoutTx(ctx)
+
+			var seen int
+			if err := s.repo.QueryRowContext(ctx, "SELECT count(*) FROM "+s.db.Table("effects")).Scan(&seen); err != nil || seen > 0 {
+				t.Errorf("the read has seen %d of the handler's rows: %v", seen, err)
+			}
+		}
+
+		_ = s.readSlowly(ctx) // after a log line
+
+		return nil
+	})
+	s.run()
+	s.deliverOnce(newOrder(0))
+
+	return fmt.Sprint(s.db.Effects(t))
+}
+
+func returnASlowRead(t *testing.T, s *shop) string {
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if isFirst := s.failOnce(msg) != nil; isFirst {
+			return s.readSlowly(msg.Context())
+		}
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return fmt.Sprint(s.db.Effects(t), ", ", s.broker.distinct("poison"), " poisoned")
+}
+
+func tolerateASlowReadUnderSubscriber(t *testing.T, s *shop) string {
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		ctx := msg.Context()
+		if s.follows {
+			ctx = inbox.WithoutTx(ctx)
+		}
+
+		_ = s.readSlowly(ctx)
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error {
+			_ = s.readSlowly(ctx)
+
+			return s.charge(msg)
+		})
+	})
+	s.run()
+	s.deliver(newOrder(0))
+	s.awaitNothingUnfinished()
+
+	return fmt.Sprint(s.db.Effects(t))
+}
+
+// stopASlowCQRSHandler has a slow handler whose first attempt fails, and whose second attempt meets a shutdown. Its
+// neighbour needs the router's Retry.
+func stopASlowCQRSHandler(t *testing.T, s *shop) string {
+	var attempts atomic.Int32
+
+	hanging := make(chan struct{})
+
+	start := func(s *shop) (parcels running.Broker, stop func()) {
+		parcels = running.NewBroker()
+
+		s.pool.SetDuration(t, "CloseGrace", 10*time.Millisecond)
+		s.openForSlowHandler()
+
+		processor, err := cqrs.NewEventProcessorWithConfig(s.router, cqrs.EventProcessorConfig{
+			GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) { return "orders", nil },
+			SubscriberConstructor: func(p cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+				if p.HandlerName != "billing" {
+					return parcels, nil
+				}
+
+				return s.ib.Subscriber(p.HandlerName, s.source, s.retryOptions()...)
+			},
+			Marshaler: cqrs.JSONMarshaler{GenerateName: func(any) string { return "OrderPlaced" }},
+		})
+		require.OK(t, err)
+
+		require.OK(t, processor.AddHandlers(cqrs.NewEventHandler("billing", func(ctx context.Context, _ *int) error {
+			switch attempts.Add(1) {
+			case 1:
+				return errFirstAttempt
+			case 2:
+				close(hanging)
+				<-ctx.Done()
+
+				return ctx.Err()
+			default:
+				return inbox.InTx(ctx, func(*sql.Tx) error { return s.write(ctx, "charge") })
+			}
+		}), cqrs.NewEventHandler("shipping", func(ctx context.Context, _ *int) error {
+			return errors.Join(s.write(ctx, "parcel"), s.failOnce(cqrs.OriginalMessageFromCtx(ctx)))
+		})))
+
+		return parcels, s.run()
+	}
+
+	parcels, stop := start(s)
+	parcel := newOrder(1)
+
+	if s.isOrdinary { // the broker repeats the first attempt
+		parcels <- parcel.Copy()
+		require.Eventually(t, "the parcel's first attempt", func() bool { return guideLen(&s.failed) == 1 })
+	}
+
+	parcels.Deliver(t, parcel.Copy(), parcel.Copy())
+	s.deliver(newOrder(0))
+	require.Await(t, "the second attempt", hanging)
+	stop()
+
+	next := newShop(t, s.db, true)
+	next.broker, next.isOrdinary = s.broker, s.isOrdinary
+	start(next)
+	s.db.AwaitEmptyQueue(t)
+
+	return s.summary()
+}
+
+// timeOutOnMariaDB has a first event that updates account 1, and then times out behind a lock on account 2.
+func timeOutOnMariaDB(t *testing.T, s *shop) string {
+	accounts, wait := s.createLayersAccounts(), 2*time.Second
+
+	if s.follows {
+		s.pool = testdb.Reopen(t, s.db.Engine, s.db.DSN+"&max_statement_time=1", s.db.Schema)
+		wait = 30 * time.Second // the lock wait timeout would end the query after 50 s
+	}
+
+	lock, err := s.db.BeginTx(t.Context(), nil)
+	require.OK(t, err)
+
+	defer func() { require.OK(t, lock.Rollback()) }()
+
+	_, err = lock.ExecContext(t.Context(), "UPDATE "+accounts+" SET balance = 1 WHERE id = 2")
+	require.OK(t, err)
+
+	s.openOrdinary()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		_, err := s.repo.ExecContext(msg.Context(), "UPDATE "+accounts+" SET balance = balance + 1 WHERE id = 1")
+		if err != nil || numberOf(msg) > 0 {
+			return err
+		}
+
+		ctx, cancel := context.WithTimeout(msg.Context(), 200*time.Millisecond)
+		defer cancel()
+
+		return s.repo.QueryRowContext(ctx, "SELECT balance FROM "+accounts+" WHERE id = 2 FOR UPDATE").Scan(new(int))
+	})
+	s.run()
+	require.Equal(t, "the first event", s.deliverOnce(newOrder(0)), "nacked")
+
+	isHandled, limit := false, time.After(wait)
+
+	for waiting := true; waiting && !isHandled; {
+		next := newOrder(1)
+		s.source <- next
+
+		select {
+		case <-next.Acked():
+			isHandled = true
+		case <-next.Nacked(): // max_statement_time has ended its wait too
+		case <-limit:
+			waiting = false
+		}
+	}
+
+	_, err = s.repo.ExecContext(t.Context(), "SELECT SLEEP(1.5) FROM "+accounts+" WHERE id = 1")
+
+	return fmt.Sprint("the next event is handled: ", isHandled, ", a slow report succeeds: ", err == nil)
+}

@@ -1,0 +1,301 @@
+package remedies_test
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// Reports: inngest/website PR 850, bootcamp 3928.
+func TestValuesThatChangeWithEachAttempt(t *testing.T) {
+	t.Parallel()
+
+	followInBothWirings(t, []remedy{{
+		name:    "a token in its own Once",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Make such a value in its own `Once`", "stays in the inbox's tables as clear text"},
+		run:     inviteWithARandomToken,
+		problem: "1 mails, the link works: false, clear text: false",
+		want:    "1 mails, the link works: true, clear text: true",
+	}, {
+		name:   "a secret token from an HMAC",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"replace the first `Once` with an HMAC of the event's key"},
+		run:    inviteWithASecretToken,
+		want:   "1 mails, the link works: true, clear text: false",
+	}, {
+		name:    "a token under the middleware",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Keep the value equal in each attempt"},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite's route for calls is Subscriber
+		run:     inviteUnderTheMiddleware,
+		problem: "1 mails, the link works: false, clear text: false",
+		want:    "1 mails, the link works: true, clear text: false",
+	}, {
+		name:    "an equal request for a repeated key",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"keep the request equal in each attempt, including any time in it"},
+		run:     chargeWithATime,
+		problem: "1 charges, 1 dead letters",
+		want:    "1 charges, 0 dead letters",
+	}, {
+		name:    "a key in the form of a UUID",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Do not append the name instead"},
+		run:     chargeAtAProviderOfUUIDs,
+		problem: "0 charges, 1 dead letters",
+		want:    "1 charges, 0 dead letters",
+	}})
+
+	follow(t, []remedy{{
+		name:    "changing the form of a key",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"let the handler's unfinished events end before you deploy such a change"},
+		run:     deployAnotherFormOfKey,
+		problem: "2 charges",
+		want:    "1 charges",
+	}})
+}
+
+// mailbox receives each idempotency key's first mail.
+type mailbox struct {
+	mu     sync.Mutex
+	keys   []string
+	tokens []string
+}
+
+func (m *mailbox) send(_ context.Context, token, key string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if !slices.Contains(m.keys, key) {
+		m.keys, m.tokens = append(m.keys, key), append(m.tokens, token)
+	}
+
+	return nil
+}
+
+// judge compares the first mail's token with the saved token, and looks for it in the results of Once.
+func (m *mailbox) judge(t *testing.T, s *shop) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	results := strings.Join(s.db.Lines(t, "SELECT result FROM "+s.db.Table("inbox_steps")+" WHERE length(result) > 0"), " ")
+
+	return fmt.Sprintf("%d mails, the link works: %t, clear text: %t",
+		len(m.tokens), s.db.Effects(t)[m.tokens[0]] == 1, strings.Contains(results, m.tokens[0]))
+}
+
+// inviteOneGuest delivers an event twice to a slow handler. Its first call of save fails.
+func (s *shop) inviteOneGuest(handle func(ctx context.Context, save func(ctx context.Context, token string) error) error) {
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		return handle(msg.Context(), func(ctx context.Context, token string) error {
+			return errors.Join(s.write(ctx, token), s.failOnce(msg))
+		})
+	})
+	s.run()
+
+	order := newOrder(0)
+	s.deliver(order, order)
+	s.db.AwaitEmptyQueue(s.t)
+}
+
+// mailAndSave is the function invite of the manual after its first step.
+func mailAndSave(ctx context.Context, token string, mailLink sendFunc, save func(context.Context, string) error) error {
+	event, _ := inbox.EventFromContext(ctx)
+
+	_, err := inbox.Once(ctx, "mail", func(ctx context.Context) ([]byte, error) {
+		return nil, mailLink(ctx, token, inbox.KeyOf(event).String())
+	})
+	if err != nil {
+		return err
+	}
+
+	return inbox.InTx(ctx, func(*sql.Tx) error { return save(ctx, token) })
+}
+
+func inviteWithARandomToken(t *testing.T, s *shop) string {
+	var guest mailbox
+
+	s.inviteOneGuest(func(ctx context.Context, save func(context.Context, string) error) error {
+		if s.follows {
+			return invite(ctx, guest.send, save)
+		}
+
+		return mailAndSave(ctx, rand.Text(), guest.send, save)
+	})
+
+	return guest.judge(t, s)
+}
+
+func inviteWithASecretToken(t *testing.T, s *shop) string {
+	var guest mailbox
+
+	secret := []byte(rand.Text())
+
+	s.inviteOneGuest(func(ctx context.Context, save func(context.Context, string) error) error {
+		event, _ := inbox.EventFromContext(ctx)
+
+		return mailAndSave(ctx, tokenOf(event, secret), guest.send, save)
+	})
+
+	return guest.judge(t, s)
+}
+
+func inviteUnderTheMiddleware(t *testing.T, s *shop) string {
+	var guest mailbox
+
+	secret := []byte(rand.Text())
+
+	s.open()
+	s.start(func(msg *message.Message) error { // start fails the first attempt
+		ctx := msg.Context()
+		event, _ := inbox.EventFromContext(ctx)
+
+		token := rand.Text()
+		if s.follows {
+			token = tokenOf(event, secret)
+		}
+
+		return errors.Join(guest.send(ctx, token, inbox.KeyOf(event).String()), s.write(ctx, token))
+	})
+	s.deliver(newOrder(0))
+
+	return guest.judge(t, s)
+}
+
+// strictProvider loses its first answer to each key, and refuses a repeated key with another request.
+type strictProvider struct {
+	mu       sync.Mutex
+	requests map[string]string // by key
+}
+
+func (p *strictProvider) charge(key, request string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	first, isKnown := p.requests[key]
+
+	switch {
+	case !isKnown:
+		p.requests[key] = request
+
+		return errors.New("the answer is lost")
+	case first != request:
+		return errors.New("the key was used with other parameters")
+	default:
+		return nil
+	}
+}
+
+func (p *strictProvider) charges() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	return len(p.requests)
+}
+
+func chargeWithATime(t *testing.T, s *shop) string {
+	payments := strictProvider{requests: make(map[string]string)}
+	now := func(context.Context) ([]byte, error) { return time.Now().MarshalText() }
+
+	s.openForSlowHandler()
+	s.handleOneStoredOrder(func(ctx context.Context) error {
+		event, _ := inbox.EventFromContext(ctx)
+
+		paidAt, err := now(ctx)
+		if s.follows {
+			paidAt, err = inbox.Once(ctx, "time", now)
+		}
+
+		if err != nil {
+			return err
+		}
+
+		return payments.charge(inbox.KeyOf(event).String(), string(paidAt))
+	})
+
+	return fmt.Sprint(payments.charges(), " charges, ", len(testdb.Dead(t, s.ib)), " dead letters")
+}
+
+// callKey returns the key for a call in the manual's form, or with an appended name.
+func callKey(ctx context.Context, isAppended bool) string {
+	event, _ := inbox.EventFromContext(ctx)
+	if isAppended {
+		return inbox.KeyOf(event).String() + "/charge"
+	}
+
+	return keyOfCall(event, "charge")
+}
+
+func chargeAtAProviderOfUUIDs(t *testing.T, s *shop) string {
+	payments := strictProvider{requests: make(map[string]string)}
+
+	s.openForSlowHandler()
+	s.handleOneStoredOrder(func(ctx context.Context) error {
+		key := callKey(ctx, !s.follows)
+		if err := uuid.Validate(key); err != nil {
+			return err
+		}
+
+		return payments.charge(key, "order")
+	})
+
+	return fmt.Sprint(payments.charges(), " charges, ", len(testdb.Dead(t, s.ib)), " dead letters")
+}
+
+// deployAnotherFormOfKey has an event whose first answer is lost, and whose retry waits until it is requeued.
+func deployAnotherFormOfKey(t *testing.T, s *shop) string {
+	payments := strictProvider{requests: make(map[string]string)}
+
+	start := func(s *shop, isAppended bool, opts ...inbox.SubscriberOption) (stop func()) {
+		s.openForSlowHandler()
+		s.addSlowHandler(func(msg *message.Message) error { return payments.charge(callKey(msg.Context(), isAppended), "order") }, opts...)
+
+		return s.run()
+	}
+
+	finish := func(s *shop) {
+		for _, entry := range testdb.Unfinished(t, s.ib) {
+			_, err := s.ib.Requeue(t.Context(), entry.Key)
+			require.OK(t, err)
+		}
+
+		s.db.AwaitEmptyQueue(t)
+	}
+
+	const appended, derived = true, false
+
+	stop := start(s, appended, inbox.WithBackoff(time.Hour, time.Hour))
+	s.deliver(newOrder(0))
+	require.Eventually(t, "the first attempt has failed", func() bool {
+		return slices.ContainsFunc(testdb.Unfinished(t, s.ib), func(e inbox.Entry) bool { return e.LastError != "" })
+	})
+
+	if s.follows {
+		finish(s)
+	}
+
+	stop()
+
+	next := newShop(t, s.db, s.follows)
+	start(next, derived)
+	finish(next)
+
+	return fmt.Sprint(payments.charges(), " charges")
+}

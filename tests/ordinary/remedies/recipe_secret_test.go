@@ -1,0 +1,18 @@
+package remedies_test
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func tokenOf(event inbox.Event, secret []byte) string {
+	key := inbox.KeyOf(event)
+
+	mac := hmac.New(sha256.New, secret)
+	mac.Write(key[:])
+
+	return hex.EncodeToString(mac.Sum(nil))
+}
