@@ -41,7 +41,7 @@ func (c *Call) isCancelled() bool {
 type loudError struct{ error }
 
 func (e loudError) Is(target error) bool {
-	return target != context.Canceled && errors.Is(e.error, target) //nolint:errorlint // the target is not wrapped
+	return target != context.Canceled && errors.Is(e.error, target)
 }
 
 func (e loudError) As(target any) bool { return errors.As(e.error, target) }

@@ -123,7 +123,7 @@ func forEachSlowRead(t *testing.T, sentence string, test func(t *testing.T, s *f
 		s := fixture.New(t, db, append([]inbox.Option{fixture.Consumer("billing")}, opts...)...)
 
 		for _, read := range slowReads(s) {
-			t.Run(read.name, func(t *testing.T) { test(t, s, read) }) //nolint:paralleltest // SQLite has one writer
+			t.Run(read.name, func(t *testing.T) { test(t, s, read) }) // in turn, because SQLite has one writer
 		}
 	})
 }

@@ -31,19 +31,26 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 		run:     mailAFlakyList,
 		problem: "12 of 30 mails in 17 calls, 1 dead letters",
 		want:    "30 of 30 mails in 40 calls, 0 dead letters",
+	}, {
+		name:    "ending a loop at a 429",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Return at once only if the provider refuses all calls"},
+		run:     mailAListUnderAQuota,
+		problem: "30 mails, 30 refusals",
+		want:    "30 mails, 2 refusals",
 	}})
 
 	follow(t, []remedy{{
 		name:    "Throttle for a rate limit",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Add Watermill's `Throttle` to the handler, and divide the provider's rate among your instances"},
+		quotes:  []string{"Add Watermill's `Throttle` to the handler, and divide the provider's rate among your instances", "also divide the rate by the calls of each event"},
 		run:     mailUnderARateLimit,
 		problem: "refusals: true",
 		want:    "refusals: false",
 	}, {
-		name:    "a lease above the time of a failover",
+		name:    "a lease for a failover",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"set `WithLease` above the time of your database's failover"},
+		quotes:  []string{"set `WithLease` to at least twice the time of your database's failover"},
 		run:     mailThroughAFailover,
 		problem: "2 mails",
 		want:    "1 mails",
@@ -105,6 +112,37 @@ func mailAFlakyList(t *testing.T, s *shop) string {
 	return fmt.Sprint(mails, " of ", len(recipients), " mails in ", calls.Load(), " calls, ", len(testdb.Dead(t, s.ib)), " dead letters")
 }
 
+// mailAListUnderAQuota has a provider that accepts ten calls in each attempt.
+func mailAListUnderAQuota(_ *testing.T, s *shop) string {
+	var mails, refusals atomic.Int32
+
+	refusal := errTooManyRequests
+	if !s.follows {
+		refusal = errors.New("an error that the loop does not recognise")
+	}
+
+	s.openForSlowHandler()
+	s.handleOneStoredOrder(func(ctx context.Context) error {
+		quota := 10
+
+		return mailAll(ctx, running.Numbered("%d", 30), func(context.Context, string, string) error {
+			if quota == 0 {
+				refusals.Add(1)
+
+				return refusal
+			}
+
+			quota--
+
+			mails.Add(1)
+
+			return nil
+		})
+	})
+
+	return fmt.Sprint(mails.Load(), " mails, ", refusals.Load(), " refusals")
+}
+
 // rateLimit allows a burst of calls, and then a number for each second since the first call.
 type rateLimit struct {
 	burst, perSecond float64
@@ -114,7 +152,7 @@ type rateLimit struct {
 	accepted float64
 }
 
-func (l *rateLimit) allows() bool {
+func (l *rateLimit) allows(calls float64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -122,21 +160,21 @@ func (l *rateLimit) allows() bool {
 		l.first = time.Now()
 	}
 
-	if l.accepted >= l.burst+l.perSecond*time.Since(l.first).Seconds() {
+	if l.accepted+calls > l.burst+l.perSecond*time.Since(l.first).Seconds() {
 		return false
 	}
 
-	l.accepted++
+	l.accepted += calls
 
 	return true
 }
 
 func mailUnderARateLimit(t *testing.T, s *shop) string {
-	const providerRate, instances, backlog = 10, 2, 32
+	const providerRate, instances, callsPerEvent, backlog = 10, 2, 2, 20
 
 	var refused atomic.Bool
 
-	limit := rateLimit{burst: 6, perSecond: providerRate}
+	limit := rateLimit{burst: 10, perSecond: providerRate}
 	fleet := [instances]*shop{s, newShop(t, s.db, s.follows)}
 
 	for _, instance := range fleet {
@@ -144,16 +182,16 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 		require.OK(t, instance.ib.Pause(t.Context(), "billing")) // builds the backlog, however slow the machine is
 
 		handler := instance.addSlowHandler(func(msg *message.Message) error {
-			if limit.allows() {
+			if limit.allows(callsPerEvent) {
 				return nil
 			}
 
 			refused.Store(true)
 
-			return inbox.RetryAfter(msg.Context(), 200*time.Millisecond, errors.New("429 Too Many Requests"))
+			return inbox.RetryAfter(msg.Context(), 200*time.Millisecond, errTooManyRequests)
 		})
 		if s.follows {
-			handler.AddMiddleware(middleware.NewThrottle(providerRate/instances, time.Second).Middleware)
+			handler.AddMiddleware(middleware.NewThrottle(providerRate, instances*callsPerEvent*time.Second).Middleware)
 		}
 
 		instance.run()
@@ -171,13 +209,13 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 
 // mailThroughAFailover takes the database from the owner during its call. The other instance has already reconnected.
 func mailThroughAFailover(t *testing.T, s *shop) string {
-	const failover = 2 * time.Second
+	const failover = 5 * time.Second
 
 	var mail provider
 
-	lease := failover / 2
+	lease := failover / 5
 	if s.follows {
-		lease = require.Patience
+		lease = 2 * failover
 	}
 
 	away := make(chan func(), 1)
@@ -200,12 +238,12 @@ func mailThroughAFailover(t *testing.T, s *shop) string {
 	start(s)
 	s.source <- newOrder(0)
 
-	plugIn := require.Await(t, "the call", away)
+	plugIn, end := require.Await(t, "the call", away), time.After(failover)
 
 	start(newShop(t, s.db, s.follows))
 
 	if s.follows {
-		<-time.After(failover)
+		<-end
 	} else {
 		s.db.AwaitEmptyQueue(t)
 	}

@@ -36,6 +36,13 @@ func TestInterruptedCallsAndQueries(t *testing.T) {
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
+		name:    "a pool of their own for optional reads",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"give such reads a small pool of their own"},
+		run:     readBesideAFullPool,
+		problem: "the read has timed out: true",
+		want:    "the read has timed out: false",
+	}, {
 		name:   "a needed query with its own timeout",
 		page:   "docs/getting-started.md",
 		quotes: []string{"its timeout is an ordinary failure"},
@@ -151,6 +158,31 @@ func tolerateASlowRead(t *testing.T, s *shop) string {
 	s.deliverOnce(newOrder(0))
 
 	return fmt.Sprint(s.db.Effects(t))
+}
+
+func readBesideAFullPool(_ *testing.T, s *shop) string {
+	var hasTimedOut atomic.Bool
+
+	s.pool.SetMaxOpenConns(1)
+	s.open()
+
+	reads, limit := s.repo, shortLockWait
+	if s.follows {
+		reads, limit = s.db.DB, require.Patience
+	}
+
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		ctx, cancel := context.WithTimeout(inbox.WithoutTx(msg.Context()), limit)
+		defer cancel()
+
+		hasTimedOut.Store(reads.QueryRowContext(ctx, "SELECT 1").Scan(new(int)) != nil)
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return fmt.Sprint("the read has timed out: ", hasTimedOut.Load())
 }
 
 func returnASlowRead(t *testing.T, s *shop) string {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,7 +28,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "a token in its own Once",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Make such a value in its own `Once`", "stays in the inbox's tables as clear text"},
+		quotes:  []string{"Make each such value in its own `Once`", "stays in the inbox's tables as clear text"},
 		run:     inviteWithARandomToken,
 		problem: "1 mails, the link works: false, clear text: false",
 		want:    "1 mails, the link works: true, clear text: true",
@@ -53,6 +54,27 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 		problem: "1 charges, 1 dead letters",
 		want:    "1 charges, 0 dead letters",
 	}, {
+		name:    "a name whose lookup sometimes times out",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"make the read inside `Once`"},
+		run:     inviteWithASlowLookUp,
+		problem: "1 mails, 0 saved tokens",
+		want:    "1 mails, 1 saved tokens",
+	}, {
+		name:    "a token for each recipient",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Give each recipient and purpose of an event its own `name`"},
+		run:     inviteTwoGuests,
+		problem: "1 tokens",
+		want:    "2 tokens",
+	}, {
+		name:    "a value that expires",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Make a value that expires, such as a signature's time or an access token, anew in each attempt"},
+		run:     signAWebhook,
+		problem: "1 dead letters",
+		want:    "0 dead letters",
+	}, {
 		name:    "a key in the form of a UUID",
 		page:    "docs/store-then-process.md",
 		quotes:  []string{"Do not append the name instead"},
@@ -64,7 +86,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "changing the form of a key",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"let the handler's unfinished events end before you deploy such a change"},
+		quotes:  []string{"Change it only when the broker's queue is empty, and no event is unfinished, dead or poisoned."},
 		run:     deployAnotherFormOfKey,
 		problem: "2 charges",
 		want:    "1 charges",
@@ -100,8 +122,8 @@ func (m *mailbox) judge(t *testing.T, s *shop) string {
 		len(m.tokens), s.db.Effects(t)[m.tokens[0]] == 1, strings.Contains(results, m.tokens[0]))
 }
 
-// inviteOneGuest delivers an event twice to a slow handler. Its first call of save fails.
-func (s *shop) inviteOneGuest(handle func(ctx context.Context, save func(ctx context.Context, token string) error) error) {
+// deliverInvitation delivers an event twice to a slow handler. Its first call of save fails.
+func (s *shop) deliverInvitation(handle func(ctx context.Context, save func(ctx context.Context, token string) error) error) {
 	s.openForSlowHandler()
 	s.addSlowHandler(func(msg *message.Message) error {
 		return handle(msg.Context(), func(ctx context.Context, token string) error {
@@ -115,7 +137,21 @@ func (s *shop) inviteOneGuest(handle func(ctx context.Context, save func(ctx con
 	s.db.AwaitEmptyQueue(s.t)
 }
 
-// mailAndSave is the function invite of the manual after its first step.
+// invitee implements the manual's guest.
+type invitee struct {
+	lookUpName func(ctx context.Context) (string, error)
+	mailLink   func(ctx context.Context, name, token, key string) error
+	saveToken  func(ctx context.Context, token string) error
+}
+
+func (i invitee) LookUpName(ctx context.Context) (string, error)    { return i.lookUpName(ctx) }
+func (i invitee) SaveToken(ctx context.Context, token string) error { return i.saveToken(ctx, token) }
+
+func (i invitee) MailLink(ctx context.Context, name, token, key string) error {
+	return i.mailLink(ctx, name, token, key)
+}
+
+// mailAndSave is the last two steps of the manual's function invite.
 func mailAndSave(ctx context.Context, token string, mailLink sendFunc, save func(context.Context, string) error) error {
 	event, _ := inbox.EventFromContext(ctx)
 
@@ -130,37 +166,41 @@ func mailAndSave(ctx context.Context, token string, mailLink sendFunc, save func
 }
 
 func inviteWithARandomToken(t *testing.T, s *shop) string {
-	var guest mailbox
+	var mail mailbox
 
-	s.inviteOneGuest(func(ctx context.Context, save func(context.Context, string) error) error {
+	s.deliverInvitation(func(ctx context.Context, save func(context.Context, string) error) error {
 		if s.follows {
-			return invite(ctx, guest.send, save)
+			return invite(ctx, invitee{
+				lookUpName: func(context.Context) (string, error) { return "Ann", nil },
+				mailLink:   func(ctx context.Context, _, token, key string) error { return mail.send(ctx, token, key) },
+				saveToken:  save,
+			})
 		}
 
-		return mailAndSave(ctx, rand.Text(), guest.send, save)
+		return mailAndSave(ctx, rand.Text(), mail.send, save)
 	})
 
-	return guest.judge(t, s)
+	return mail.judge(t, s)
 }
 
 func inviteWithASecretToken(t *testing.T, s *shop) string {
-	var guest mailbox
+	var mail mailbox
 
-	secret := []byte(rand.Text())
+	secret := []byte(rand.Text() + rand.Text())
 
-	s.inviteOneGuest(func(ctx context.Context, save func(context.Context, string) error) error {
+	s.deliverInvitation(func(ctx context.Context, save func(context.Context, string) error) error {
 		event, _ := inbox.EventFromContext(ctx)
 
-		return mailAndSave(ctx, tokenOf(event, secret), guest.send, save)
+		return mailAndSave(ctx, tokenOf(event, "ann", secret), mail.send, save)
 	})
 
-	return guest.judge(t, s)
+	return mail.judge(t, s)
 }
 
 func inviteUnderTheMiddleware(t *testing.T, s *shop) string {
-	var guest mailbox
+	var mail mailbox
 
-	secret := []byte(rand.Text())
+	secret := []byte(rand.Text() + rand.Text())
 
 	s.open()
 	s.start(func(msg *message.Message) error { // start fails the first attempt
@@ -169,14 +209,14 @@ func inviteUnderTheMiddleware(t *testing.T, s *shop) string {
 
 		token := rand.Text()
 		if s.follows {
-			token = tokenOf(event, secret)
+			token = tokenOf(event, "ann", secret)
 		}
 
-		return errors.Join(guest.send(ctx, token, inbox.KeyOf(event).String()), s.write(ctx, token))
+		return errors.Join(mail.send(ctx, token, inbox.KeyOf(event).String()), s.write(ctx, token))
 	})
 	s.deliver(newOrder(0))
 
-	return guest.judge(t, s)
+	return mail.judge(t, s)
 }
 
 // strictProvider loses its first answer to each key, and refuses a repeated key with another request.
@@ -231,6 +271,87 @@ func chargeWithATime(t *testing.T, s *shop) string {
 	})
 
 	return fmt.Sprint(payments.charges(), " charges, ", len(testdb.Dead(t, s.ib)), " dead letters")
+}
+
+// inviteWithASlowLookUp has a lookup that times out only in the first attempt.
+func inviteWithASlowLookUp(t *testing.T, s *shop) string {
+	var lookUps atomic.Int32
+
+	mail := strictProvider{requests: make(map[string]string)}
+	ann := invitee{
+		lookUpName: func(ctx context.Context) (string, error) {
+			if lookUps.Add(1) == 1 {
+				return "", s.readSlowly(ctx)
+			}
+
+			return "Ann", nil
+		},
+		mailLink:  func(_ context.Context, name, token, key string) error { return mail.charge(key, name+token) },
+		saveToken: s.write,
+	}
+
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		ctx := msg.Context()
+		if s.follows {
+			return invite(ctx, ann)
+		}
+
+		name, _ := ann.lookUpName(inbox.WithoutTx(ctx))
+		mailLink := func(ctx context.Context, token, key string) error { return ann.mailLink(ctx, name, token, key) }
+
+		return mailAndSave(ctx, "a constant token", mailLink, s.write)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+	s.awaitNothingUnfinished()
+
+	return fmt.Sprint(mail.charges(), " mails, ", len(s.db.Effects(t)), " saved tokens")
+}
+
+func inviteTwoGuests(t *testing.T, s *shop) string {
+	secret := []byte(rand.Text() + rand.Text())
+
+	s.deliverInvitation(func(ctx context.Context, save func(context.Context, string) error) error {
+		event, _ := inbox.EventFromContext(ctx)
+
+		names := [2]string{"invitation", "invitation"}
+		if s.follows {
+			names = [2]string{"invitation of ann", "invitation of bob"}
+		}
+
+		return inbox.InTx(ctx, func(*sql.Tx) error {
+			return errors.Join(save(ctx, tokenOf(event, names[0], secret)), save(ctx, tokenOf(event, names[1], secret)))
+		})
+	})
+
+	return fmt.Sprint(len(s.db.Effects(t)), " tokens")
+}
+
+// signAWebhook has a receiver that is down at first, and accepts only the current time. The attempts are its clock.
+func signAWebhook(t *testing.T, s *shop) string {
+	var clock atomic.Int32
+
+	now := func(context.Context) ([]byte, error) { return fmt.Append(nil, clock.Load()), nil }
+
+	s.openForSlowHandler()
+	s.handleOneStoredOrder(func(ctx context.Context) error {
+		isDown := clock.Add(1) == 1
+		current, err := now(ctx)
+
+		signedAt := current
+		if !s.follows {
+			signedAt, err = inbox.Once(ctx, "time", now)
+		}
+
+		if isDown || !slices.Equal(signedAt, current) {
+			return errors.New("the webhook is refused")
+		}
+
+		return err
+	})
+
+	return fmt.Sprint(len(testdb.Dead(t, s.ib)), " dead letters")
 }
 
 // callKey returns the key for a call in the manual's form, or with an appended name.

@@ -2,7 +2,6 @@ package remedies_test
 
 import (
 	"database/sql"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -37,12 +36,36 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 		problem: "Publish returns: false",
 		want:    "Publish returns: true",
 	}, {
+		name:    "a request's transaction on a server",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"if the handler needs one of its locks"},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     publishFromARequestsTransaction,
+		problem: "Publish returns: false",
+		want:    "Publish returns: true",
+	}, {
 		name:    "a handler that publishes to its own topic",
 		page:    "docs/rare-cases.md",
-		quotes:  []string{"Such a handler needs a broker."},
-		run:     publishToTheOwnTopic,
-		problem: "the event is acked: false",
-		want:    "the event is acked: true",
+		quotes:  []string{"Such a service needs a broker, so leave the setting off."},
+		run:     topicCycle{"orders"}.run,
+		problem: "Publish returns: false",
+		want:    "Publish returns: true",
+	}, {
+		name:    "a saga",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"whose message leads back to an earlier topic"},
+		run:     topicCycle{"orders", "events"}.run,
+		problem: "Publish returns: false",
+		want:    "Publish returns: true",
+	}})
+
+	follow(t, []remedy{{
+		name:    "a handler that keeps failing",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"Add a poison queue, which ends that wait."},
+		run:     publishToAFailingHandler,
+		problem: "Publish returns: false",
+		want:    "Publish returns: true",
 	}})
 }
 
@@ -101,100 +124,107 @@ func stopAfterABurst(t *testing.T, s *shop) string {
 	return fmt.Sprint("all chains are complete: ", len(s.db.Effects(t)) == 3*burst)
 }
 
-// happens reports whether done gets ready. A service that ignores the advice is expected to hang.
-func (s *shop) happens(done <-chan struct{}) bool {
+// publishOrder reports whether Publish returns. A service that ignores the advice is expected to hang, and ended waits for
+// the end of that hang.
+func (s *shop) publishOrder(events message.Publisher) (result string, ended func()) {
+	published := make(chan error, 1)
+
+	go func() { published <- events.Publish("orders", newOrder(0)) }()
+
 	limit := hangs
 	if s.follows {
 		limit = require.Patience
 	}
 
 	select {
-	case <-done:
-		return true
+	case err := <-published:
+		require.OK(s.t, err)
+
+		return "Publish returns: true", func() {}
 	case <-time.After(limit):
-		return false
+		return "Publish returns: false", func() { require.OK(s.t, require.Await(s.t, "the end of Publish", published)) }
 	}
 }
 
-func publishFromARequestsTransaction(t *testing.T, s *shop) string {
+func publishFromARequestsTransaction(t *testing.T, s *shop) (result string) {
 	const blocks = true
 
-	channel, events := s.openOnGoChannel(blocks)
-	s.router.AddConsumerHandler("billing", "orders", channel, s.charge)
-	s.run()
-
-	var (
-		published = make(chan struct{})
-		returns   bool
-	)
-
-	publish := func() {
-		go func() {
-			defer close(published)
-
-			if err := events.Publish("orders", newOrder(0)); err != nil {
-				t.Error(err)
-			}
-		}()
-
-		returns = s.happens(published)
-	}
-
-	require.OK(t, s.inLayersTx(t.Context(), nil, func(tx *sql.Tx) error {
-		if !s.follows {
-			defer publish()
-		}
-
-		return s.pool.WriteEffect(t.Context(), tx, "request")
-	}))
-
-	if s.follows {
-		publish()
-	}
-
-	require.Await(t, "the end of Publish", published)
-
-	return fmt.Sprint("Publish returns: ", returns)
-}
-
-func publishToTheOwnTopic(t *testing.T, s *shop) string {
-	const blocks = true
+	deposit := "UPDATE " + s.createLayersAccounts() + " SET balance = balance + 1 WHERE id = 1"
 
 	channel, events := s.openOnGoChannel(blocks)
+	s.router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
+		_, err := s.repo.ExecContext(msg.Context(), deposit)
 
-	var source message.Subscriber = channel
-	if s.follows {
-		source, events = s.source, s.events
-	}
-
-	s.router.AddConsumerHandler("billing", "orders", source, func(msg *message.Message) error {
-		if numberOf(msg) > 0 {
-			return nil
-		}
-
-		next := newOrder(1)
-		next.SetContext(msg.Context())
-
-		return errors.Join(s.charge(msg), events.Publish("orders", next))
+		return err
 	})
 	s.run()
 
-	acked := make(chan struct{})
+	var ended func()
 
-	go func() {
-		defer close(acked)
+	require.OK(t, s.inLayersTx(t.Context(), nil, func(tx *sql.Tx) error {
+		_, err := tx.Exec(deposit)
 
-		if s.follows {
-			s.deliverOnce(newOrder(0))
-		} else if err := channel.Publish("orders", newOrder(0)); err != nil {
-			t.Error(err)
+		if !s.follows {
+			result, ended = s.publishOrder(events)
 		}
-	}()
 
-	isAcked := s.happens(acked)
+		return err
+	}))
 
-	require.OK(t, channel.Close()) // ends the hang
-	require.Await(t, "the end of the delivery", acked)
+	if s.follows {
+		result, ended = s.publishOrder(events)
+	}
 
-	return fmt.Sprint("the event is acked: ", isAcked)
+	ended()
+
+	return result
+}
+
+// topicCycle has a handler for each topic, which passes order 0 on. The last handler sends order 1 to the first topic.
+type topicCycle []string
+
+func (topics topicCycle) run(t *testing.T, s *shop) string {
+	channel, events := s.openOnGoChannel(!s.follows)
+
+	for i, topic := range topics {
+		s.router.AddConsumerHandler(topic, topic, channel, func(msg *message.Message) error {
+			if numberOf(msg) > 0 {
+				return s.charge(msg)
+			}
+
+			next := newOrder((i + 1) / len(topics))
+			next.SetContext(msg.Context())
+
+			return events.Publish(topics[(i+1)%len(topics)], next)
+		})
+	}
+
+	s.run()
+
+	result, ended := s.publishOrder(events)
+	if s.follows {
+		s.db.AwaitEffects(t, "1")
+	}
+
+	require.OK(t, channel.Close())
+	ended()
+
+	return result
+}
+
+func publishToAFailingHandler(t *testing.T, s *shop) string {
+	const blocks = true
+
+	s.isOrdinary = !s.follows
+
+	channel, events := s.openOnGoChannel(blocks)
+	s.router.AddConsumerHandler("billing", "orders", channel, func(*message.Message) error { return errBadOrder })
+	s.run()
+
+	result, ended := s.publishOrder(events)
+
+	require.OK(t, channel.Close())
+	ended()
+
+	return result
 }

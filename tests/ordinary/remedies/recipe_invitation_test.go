@@ -8,7 +8,13 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-func invite(ctx context.Context, mailLink sendFunc, saveToken func(ctx context.Context, token string) error) error {
+type guest interface {
+	LookUpName(ctx context.Context) (string, error) // a query with its own timeout
+	MailLink(ctx context.Context, name, token, idempotencyKey string) error
+	SaveToken(ctx context.Context, token string) error
+}
+
+func invite(ctx context.Context, g guest) error {
 	event, _ := inbox.EventFromContext(ctx)
 
 	token, err := inbox.Once(ctx, "token", func(context.Context) ([]byte, error) { return []byte(rand.Text()), nil })
@@ -16,12 +22,24 @@ func invite(ctx context.Context, mailLink sendFunc, saveToken func(ctx context.C
 		return err
 	}
 
-	_, err = inbox.Once(ctx, "mail", func(ctx context.Context) ([]byte, error) {
-		return nil, mailLink(ctx, string(token), inbox.KeyOf(event).String())
+	name, err := inbox.Once(ctx, "name", func(ctx context.Context) ([]byte, error) {
+		name, err := g.LookUpName(inbox.WithoutTx(ctx))
+		if err != nil && ctx.Err() == nil { // the name is optional, and the fallback must stay equal too
+			return []byte("guest"), nil
+		}
+
+		return []byte(name), err
 	})
 	if err != nil {
 		return err
 	}
 
-	return inbox.InTx(ctx, func(*sql.Tx) error { return saveToken(ctx, string(token)) })
+	_, err = inbox.Once(ctx, "mail", func(ctx context.Context) ([]byte, error) {
+		return nil, g.MailLink(ctx, string(name), string(token), inbox.KeyOf(event).String())
+	})
+	if err != nil {
+		return err
+	}
+
+	return inbox.InTx(ctx, func(*sql.Tx) error { return g.SaveToken(ctx, string(token)) })
 }
