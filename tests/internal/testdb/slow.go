@@ -1,6 +1,10 @@
 package testdb
 
-import "github.com/watermill-inbox/inbox"
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox"
+)
 
 const endlessNumbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) "
 
@@ -26,5 +30,16 @@ func (db *DB) SlowRows() string {
 		return "SELECT REPEAT('x', 100000) UNION ALL SELECT REPEAT('x', 100000) UNION ALL SELECT SLEEP(3)"
 	default:
 		return "SELECT repeat('x', 100000) || pg_sleep(i / 3 * 60) FROM generate_series(1, 3) AS i"
+	}
+}
+
+// UntilInterrupted repeats read, which runs a slow query in a handler's transaction and ends its context soon. On a busy
+// machine, that context can end before the query has begun, which does not fail the transaction.
+func UntilInterrupted(read func() error) error {
+	for {
+		err := read()
+		if err != context.Canceled && err != context.DeadlineExceeded { //nolint:errorlint // an interruption wraps them
+			return err
+		}
 	}
 }

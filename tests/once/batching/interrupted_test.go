@@ -18,16 +18,20 @@ func TestAnInterruptedQueryInABatch(t *testing.T) {
 
 	for name, interrupt := range map[string]func(ctx context.Context, query func(context.Context) error) error{
 		"a timeout": func(ctx context.Context, query func(context.Context) error) error {
-			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-			defer cancel()
+			return testdb.UntilInterrupted(func() error {
+				ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				defer cancel()
 
-			return query(ctx)
+				return query(ctx)
+			})
 		},
 		"a tolerated cancellation": func(ctx context.Context, query func(context.Context) error) error {
-			ctx, cancel := context.WithCancel(ctx)
-			defer time.AfterFunc(200*time.Millisecond, cancel).Stop()
+			_ = testdb.UntilInterrupted(func() error {
+				ctx, cancel := context.WithCancel(ctx)
+				defer time.AfterFunc(50*time.Millisecond, cancel).Stop()
 
-			_ = query(ctx)
+				return query(ctx)
+			})
 
 			return nil
 		},

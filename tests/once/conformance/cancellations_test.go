@@ -305,7 +305,7 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 			return timingOut(ctx, slowQuery(s))
 		}, 1},
 		"after a tolerated cancellation": {func(ctx context.Context, s *fixture.Service) error {
-			_ = cancelling(ctx, slowQuery(s))
+			_ = testdb.UntilInterrupted(func() error { return cancelling(ctx, slowQuery(s)) })
 
 			return s.Write(ctx, "e1")
 		}, 1},
