@@ -9,14 +9,15 @@ import (
 )
 
 type guest interface {
-	LookUpName(ctx context.Context) (string, error) // a query with its own timeout
-	MailLink(ctx context.Context, name, token, idempotencyKey string) error
+	LookUpName(ctx context.Context) (string, error)                         // a query with its own timeout
+	MailLink(ctx context.Context, name, token, idempotencyKey string) error // a call with its own timeout
 	SaveToken(ctx context.Context, token string) error
 }
 
 func invite(ctx context.Context, g guest) error {
 	event, _ := inbox.EventFromContext(ctx)
 
+	// This stores the token as clear text. For a secret, call tokenOf instead.
 	token, err := inbox.Once(ctx, "token", func(context.Context) ([]byte, error) { return []byte(rand.Text()), nil })
 	if err != nil {
 		return err
