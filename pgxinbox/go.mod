@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/watermill-inbox/inbox v0.0.0-20270102224838-013b0edb7941
+	github.com/watermill-inbox/inbox v0.0.0-20270103121516-8d2bde75fcba
 )
 
 require (
