@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
@@ -23,7 +24,7 @@ func (c *Call) keepLoud(err error) error {
 // handler, such as writing to an outbox.
 func (c *Call) noteOwnCancellation(err error) {
 	if !c.InTx {
-		err = c.handlerErr
+		err = identity.Usable(c.handlerErr)
 	}
 
 	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !errors.Is(err, session.ErrEarlierStatement)
