@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270103121516-8d2bde75fcba
+	github.com/watermill-inbox/inbox v0.0.0-20270103124935-c8dfd13937fc
 	modernc.org/sqlite v1.64.0
 )
 
