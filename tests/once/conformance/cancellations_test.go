@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -332,20 +333,11 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 				msg := delivery("e1")
 				broker <- msg
 
-				require.Eventually(t, "an answer", func() bool { return isClosed(msg.Acked()) || isClosed(msg.Nacked()) })
+				require.Eventually(t, "an answer", routed.AnswerOf(msg).IsGiven)
 			}
 
 			require.Equal(t, "the router's log lines", len(log.Lines(watermill.ErrorLogLevel, "Handler returned error")), c.traces)
 			require.Equal(t, "poison copies", len(poisoned()), c.traces)
 		})
-	}
-}
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
 	}
 }
