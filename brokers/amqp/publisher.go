@@ -85,7 +85,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("amqp: %w", err)
 	}
 
-	if len(messages) == 0 {
+	if len(messages) == 0 { // succeeds even after Close
 		return nil
 	}
 

@@ -79,7 +79,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return fmt.Errorf("nats: %w", err)
 	}
 
-	if len(messages) == 0 {
+	if len(messages) == 0 { // succeeds even after Close
 		return nil
 	}
 
