@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270103124935-c8dfd13937fc
-	github.com/watermill-inbox/inbox/archive v0.0.0-20270103124935-c8dfd13937fc
+	github.com/watermill-inbox/inbox v0.0.0-20270103132155-b0ca044ed3e4
+	github.com/watermill-inbox/inbox/archive v0.0.0-20270103132155-b0ca044ed3e4
 	gocloud.dev v0.49.0
 )
 
