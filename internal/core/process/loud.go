@@ -6,7 +6,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
 // keepLoud returns the error of a failed attempt. Watermill's router logs no error that matches context.Canceled, so
@@ -22,12 +21,13 @@ func (c *Call) keepLoud(err error) error {
 
 // noteOwnCancellation gets the error of [Call].Run. Under the middleware, Run also does the inbox's work after the
 // handler, such as writing to an outbox.
-func (c *Call) noteOwnCancellation(err error) {
+func (m *Member) noteOwnCancellation(err error) {
+	c := m.Call
 	if !c.InTx {
 		err = identity.Usable(c.handlerErr)
 	}
 
-	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !errors.Is(err, session.ErrEarlierStatement)
+	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !m.transaction.Session.MayHaveCaused(err)
 }
 
 // isCancelled reports whether the call's context is cancelled, or its handler is being stopped. In a shutdown, a preset

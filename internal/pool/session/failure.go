@@ -21,15 +21,27 @@ import (
 var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
 	"which aborted the transaction")
 
+// refusal is the error of a call that a pool would have served, but the handler's transaction is lost. It matches
+// context.Canceled, because many repositories repeat every other error, and no further try can succeed.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) Unwrap() error   { return context.Canceled }
+
 // ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
 // It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
-var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
+var ErrMustRetry error = refusal("inbox: the handler's transaction cannot continue; return this error, " +
 	"and the inbox calls the handler again")
 
-// ErrEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
-// interrupted. On a pool, only that statement would have failed. The error also wraps that statement's error, which
-// ends a repository's retry loop.
-var ErrEarlierStatement = errors.New("an earlier statement has failed")
+// errEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
+// interrupted. That error also wraps the interrupted statement's error.
+var errEarlierStatement error = refusal("an earlier statement has failed")
+
+// MayHaveCaused reports whether a handler's cancellation may come from a [refusal]. After a timeout, any cancellation
+// may, because a repository can replace a refusal with a bare context.Canceled.
+func (s *Session) MayHaveCaused(cancellation error) bool {
+	return errors.As(cancellation, new(refusal)) || errors.Is(s.knownFailure(), context.DeadlineExceeded)
+}
 
 // Check returns nil if the transaction can still be used and committed, and otherwise the reason.
 func (s *Session) Check() error {

@@ -25,6 +25,21 @@ func TestAnInterruptedQueryInABatch(t *testing.T) {
 				return query(ctx)
 			})
 		},
+		"a timeout in a retry loop": func(ctx context.Context, query func(context.Context) error) error {
+			const maxTries = 100 // on a busy machine, a timeout can come before its query
+
+			for range maxTries {
+				ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				err := query(ctx)
+				cancel()
+
+				if errors.Is(err, context.Canceled) {
+					return err
+				}
+			}
+
+			return errors.New("the loop has not ended")
+		},
 		"a tolerated cancellation": func(ctx context.Context, query func(context.Context) error) error {
 			_ = testdb.UntilInterrupted(func() error {
 				ctx, cancel := context.WithCancel(ctx)

@@ -41,7 +41,7 @@ func slowReads(s *fixture.Service) []slowRead {
 
 	reads := []slowRead{
 		{name: "Exec", run: func(ctx context.Context) error { return errorOf(joined.ExecContext(ctx, query)) }},
-		{name: "QueryRow", run: func(ctx context.Context) error { return joined.QueryRowContext(ctx, query).Scan(new(string)) }},
+		{name: "QueryRow", run: slowQuery(s)},
 		{name: "rows.Next", run: func(ctx context.Context) error { return drain(joined.QueryContext(ctx, s.SlowRows())) }},
 		{name: "a prepared query", run: func(ctx context.Context) error {
 			stmt, err := joined.PrepareContext(ctx, query)
@@ -100,6 +100,12 @@ func slowPgxReads(s *fixture.Service) []slowRead {
 
 			return tx.QueryRow(ctx, query).Scan(new(string))
 		}},
+	}
+}
+
+func slowQuery(s *fixture.Service) func(context.Context) error {
+	return func(ctx context.Context) error {
+		return s.Inbox.DB().QueryRowContext(ctx, s.SlowQuery()).Scan(new(string))
 	}
 }
 
@@ -291,12 +297,6 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 	t.Parallel()
 
 	type handler func(ctx context.Context, s *fixture.Service) error
-
-	slowQuery := func(s *fixture.Service) func(context.Context) error {
-		return func(ctx context.Context) error {
-			return s.Inbox.DB().QueryRowContext(ctx, s.SlowQuery()).Scan(new(string))
-		}
-	}
 
 	for name, c := range map[string]struct {
 		handle handler

@@ -49,6 +49,17 @@ func TestInterruptedCallsAndQueries(t *testing.T) {
 		run:    returnASlowRead,
 		want:   "map[0:1], 0 poisoned",
 	}, {
+		name: "a retry loop that stops at a cancellation",
+		page: "docs/getting-started.md",
+		quotes: []string{
+			"**A retry inside the handler cannot succeed after such a timeout.**",
+			"so let a repository's retry loop stop at that error",
+			"its later calls to other services still happen, and repeat in the next attempt",
+		},
+		run:     retryAfterASlowRead,
+		problem: "9 failed retries, 2 calls, map[0:1]",
+		want:    "1 failed retries, 2 calls, map[0:1]",
+	}, {
 		name:    "an optional read under Subscriber",
 		page:    "docs/getting-started.md",
 		quotes:  []string{"The same lines work there, both before `InTx` and inside it."},
@@ -198,6 +209,40 @@ func returnASlowRead(t *testing.T, s *shop) string {
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint(s.db.Effects(t), ", ", s.broker.distinct("poison"), " poisoned")
+}
+
+// retryAfterASlowRead has a repository that tries an optional read ten times. Only the first query is slow.
+func retryAfterASlowRead(t *testing.T, s *shop) string {
+	var failedRetries, calls atomic.Int32
+
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		ctx := msg.Context()
+		if isFirst := s.failOnce(msg) != nil; isFirst {
+			_ = testdb.UntilInterrupted(func() error { return s.readSlowly(ctx) })
+		}
+
+		for range 9 {
+			err := s.repo.QueryRowContext(ctx, "SELECT 1").Scan(new(int))
+			if err == nil {
+				break
+			}
+
+			failedRetries.Add(1)
+
+			if s.follows && errors.Is(err, context.Canceled) {
+				break
+			}
+		}
+
+		calls.Add(1)
+
+		return s.charge(msg)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return fmt.Sprint(failedRetries.Load(), " failed retries, ", calls.Load(), " calls, ", s.db.Effects(t))
 }
 
 func tolerateASlowReadUnderSubscriber(t *testing.T, s *shop) string {

@@ -24,6 +24,7 @@ const (
 	retryAfter action = "RetryAfter"
 	skip       action = "ErrSkip"
 	timeOut    action = "time out" // returns the error of a query that has met its own deadline
+	loop       action = "loop"     // times out, repeats the query until an error is a cancellation, and returns a bare cancellation
 	tolerate   action = "tolerate" // continues after a statement that it has cancelled, which fails the attempt
 	hang       action = "hang"     // ignores its context, and writes after its timeout
 	outlast    action = "outlast"  // writes after the end of its context
@@ -202,13 +203,25 @@ func (cancel cancellingValue) Value() (driver.Value, error) {
 	return nil, context.Canceled
 }
 
+func (s *service) querySlowly(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+	defer cancel()
+
+	return s.Inbox.DB().QueryRowContext(ctx, s.SlowQuery()).Scan(new(string))
+}
+
 func (s *service) perform(ctx context.Context, a action) error {
 	switch a {
 	case timeOut:
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
-		defer cancel()
+		return s.querySlowly(ctx)
+	case loop:
+		for !errors.Is(s.querySlowly(ctx), context.Canceled) {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+		}
 
-		return s.Inbox.DB().QueryRowContext(ctx, s.SlowQuery()).Scan(new(string))
+		return context.Canceled
 	case tolerate:
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

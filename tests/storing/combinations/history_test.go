@@ -278,18 +278,18 @@ func (h history) handleElsewhere(i int) {
 }
 
 func (h history) randomAction() action {
-	return h.pick(succeed, succeed, succeed, fail, fail, panics, reject, reject, retryAfter, skip, timeOut, tolerate)
+	return h.pick(succeed, succeed, succeed, fail, fail, panics, reject, reject, retryAfter, skip, timeOut, loop, tolerate)
 }
 
 func (h history) rescript(e *event, a action) {
-	if a == timeOut && h.service.Engine.Dialect == inbox.MySQL { // its query would move the handler to SERIALIZABLE
+	if (a == timeOut || a == loop) && h.service.Engine.Dialect == inbox.MySQL { // its query would move the handler to SERIALIZABLE
 		a = tolerate
 	}
 
 	w := h.model.wiring
 	e.script = script{action: a, early: h.oneIn(3), once: h.oneIn(2), undoes: h.oneIn(4) && w.has(failingInTx)}
 
-	if (a == timeOut || a == tolerate) && !w.wrapsHandler() { // in front of InTx, their statements would use the pool
+	if (a == timeOut || a == loop || a == tolerate) && !w.wrapsHandler() { // in front of InTx, their statements would use the pool
 		e.early = false
 	}
 
