@@ -18,6 +18,19 @@ platforms: ## Compile the published modules for Windows and macOS
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} GOFLAGS= CGO_ENABLED=0 GOGC=400 go build '-gcflags=all=-dwarf=false -N -l' \
 			$(patsubst %,./%/...,$(filter-out cmd/% _examples/% tests%,$(MODULES))) $(COMMAND) || exit 1; done
 
+# The packages that users get. Only tests import fakedb.
+SHIPPED = $(filter-out %/fakedb,$(shell go list -find $(patsubst %,./%/...,$(filter-out _examples/% tests%,$(MODULES)))))
+.PHONY: cover
+cover: RACE =
+cover: PACKAGES_AT_ONCE = 4
+cover: export INBOX_TEST_SAMPLE = 1
+cover: $(SERVERS) $(REPORT) ## Measure which shipped statements the default gate's suites or SUITES run, into bin/cover.out
+	@$(call install)
+	@rm -f bin/cover.out bin/cover.raw
+	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json -coverprofile bin/cover.raw \
+		-coverpkg "$$(echo $(SHIPPED) | tr ' ' ,)" $(or $(SUITES),$(ALL)) || incomplete=', INCOMPLETE: the run failed'; \
+	awk -v merged=bin/cover.out -v note="$$incomplete" -f .ci/cover.awk bin/cover.raw && rm bin/cover.raw && [ -z "$$incomplete" ]
+
 .PHONY: fuzz
 fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
 	@for folder in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs dirname | sort -u); do \
