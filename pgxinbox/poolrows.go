@@ -34,7 +34,7 @@ type poolRows struct {
 	buffered [][][]byte // unread rows, each with the raw values of its columns
 	tag      pgconn.CommandTag
 
-	current [][]byte // the row that Next has moved to
+	current [][]byte // the row that Next has moved to; nil once the rows are closed
 	closed  bool
 	err     error
 }
@@ -57,6 +57,7 @@ func (r *poolRows) Next() (more bool) {
 		return false
 	}
 
+	r.current = nil
 	r.err = r.read(func() error {
 		err := r.onSource(r.fetch)
 		more = len(r.buffered) > 0
@@ -79,6 +80,7 @@ func (r *poolRows) Close() {
 
 	err := r.read(r.Discard)
 	r.closed = true
+	r.current = nil
 	r.err = cmp.Or(r.err, err)
 }
 
@@ -103,6 +105,14 @@ func (r *poolRows) Scan(dest ...any) error {
 }
 
 func (r *poolRows) Values() ([]any, error) {
+	if r.closed {
+		return nil, errors.New("pgxinbox: the rows are closed")
+	}
+
+	if len(r.current) != len(r.fields) {
+		return nil, r.closeOn(errors.New("pgxinbox: Values was called before Next"))
+	}
+
 	values := make([]any, len(r.current))
 
 	err := r.decode(func() (err error) {
@@ -115,8 +125,11 @@ func (r *poolRows) Values() ([]any, error) {
 
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
 
-	return values, err
+	return values, nil
 }
 
 // valueOf decodes one column for Values. A value of an unknown type is returned in the form in which it arrived.
