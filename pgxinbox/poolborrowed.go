@@ -37,6 +37,16 @@ func (r borrowedRows) Scan(dest ...any) error {
 	return err
 }
 
+// Values closes the rows after an error, as pgx does.
+func (r borrowedRows) Values() ([]any, error) {
+	values, err := r.Rows.Values()
+	if err != nil {
+		r.Close()
+	}
+
+	return values, err
+}
+
 func (r borrowedRows) Close() {
 	r.Rows.Close()
 	r.release()
