@@ -95,6 +95,12 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 			return p, err
 		}
 
+		if p.Read == maxRead { // e is the first dead letter of the next page
+			p.Older = e.DeadAt.UnixMicro()
+
+			break
+		}
+
 		if consumer == allConsumers || e.Event.Consumer == consumer {
 			id := groupOf(e)
 			if groups[id] == nil {
@@ -107,11 +113,6 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 		}
 
 		p.Read++
-		if p.Read == maxRead {
-			p.Older = e.DeadAt.UnixMicro()
-
-			break
-		}
 	}
 
 	slices.SortStableFunc(p.Groups, func(a, b *deadGroup) int { return cmp.Compare(b.Count, a.Count) })
