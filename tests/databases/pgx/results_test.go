@@ -1,0 +1,399 @@
+package pgx_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// sender is what a pool and a transaction have in common.
+type sender interface {
+	Query(ctx context.Context, query string, args ...any) (pgx.Rows, error)
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+}
+
+// caller is code that was written for pgx, in one of the places where it may run.
+type caller struct {
+	*service
+	sender
+
+	ctx   context.Context
+	plain *pgxpool.Pool // under the pgxinbox.Pool; the inbox does not use it
+}
+
+// place calls fn with a context and a sender. ctx is the context of a handler if the place is in a handler.
+type place struct {
+	inHandler, joins bool
+	enter            func(ctx context.Context, plain *pgxpool.Pool, pool *pgxinbox.Pool, fn func(context.Context, sender))
+}
+
+// places includes pgx's own pool, which shows that the tests expect what pgx does.
+var places = map[string]place{
+	"on pgx's own pool": {
+		enter: func(ctx context.Context, plain *pgxpool.Pool, _ *pgxinbox.Pool, fn func(context.Context, sender)) {
+			fn(ctx, plain)
+		},
+	},
+	"outside a handler": {enter: onPool},
+	"in a handler":      {inHandler: true, joins: true, enter: onPool},
+	"in a handler with TxFromContext": {
+		inHandler: true, joins: true,
+		enter: func(ctx context.Context, _ *pgxpool.Pool, _ *pgxinbox.Pool, fn func(context.Context, sender)) {
+			tx, _ := pgxinbox.TxFromContext(ctx)
+			fn(ctx, tx)
+		},
+	},
+	"in a handler with WithoutTx": {
+		inHandler: true,
+		enter: func(ctx context.Context, _ *pgxpool.Pool, pool *pgxinbox.Pool, fn func(context.Context, sender)) {
+			fn(inbox.WithoutTx(ctx), pool)
+		},
+	},
+	"in a handler without its context": {
+		inHandler: true,
+		enter: func(_ context.Context, _ *pgxpool.Pool, pool *pgxinbox.Pool, fn func(context.Context, sender)) {
+			fn(context.Background(), pool)
+		},
+	},
+}
+
+func onPool(ctx context.Context, _ *pgxpool.Pool, pool *pgxinbox.Pool, fn func(context.Context, sender)) {
+	fn(ctx, pool)
+}
+
+// run calls test in the place. A handler then fails, so only what was written outside its transaction remains.
+func (p place) run(t *testing.T, test func(t *testing.T, c caller)) *service {
+	t.Helper()
+
+	s := newService(t, 2)
+
+	plain, err := pgxpool.New(t.Context(), s.DSN)
+	require.OK(t, err)
+	t.Cleanup(plain.Close)
+
+	pool := pgxinbox.NewPool(s.Inbox, plain)
+	work := func(ctx context.Context) error {
+		p.enter(ctx, plain, pool, func(ctx context.Context, db sender) { test(t, caller{s, db, ctx, plain}) })
+
+		return errUnlucky
+	}
+
+	if p.inHandler {
+		require.ErrorIs(t, s.Handle("e1", work), errUnlucky)
+	} else {
+		require.ErrorIs(t, work(t.Context()), errUnlucky)
+	}
+
+	require.Equal(t, "connections in use at the end", plain.Stat().AcquiredConns(), 0)
+
+	return s
+}
+
+// inEachPlace runs a subtest for each place.
+func inEachPlace(t *testing.T, test func(t *testing.T, c caller)) {
+	t.Helper()
+
+	for name, p := range places {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p.run(t, test)
+		})
+	}
+}
+
+func (c caller) send(queries ...string) pgx.BatchResults {
+	var batch pgx.Batch
+	for _, query := range queries {
+		batch.Queue(query)
+	}
+
+	return c.SendBatch(c.ctx, &batch)
+}
+
+func (c caller) insertion(effect string) string {
+	return "INSERT INTO " + c.effects.Sanitize() + " (event) VALUES ('" + effect + "')"
+}
+
+func requireDivisionByZero(t *testing.T, err error) {
+	t.Helper()
+
+	var failure *pgconn.PgError
+	if !errors.As(err, &failure) || failure.Code != "22012" {
+		t.Fatalf("got %v, want a division by zero", err)
+	}
+}
+
+func TestTheResultsOfABatchAreReadInTurn(t *testing.T) {
+	t.Parallel()
+
+	for name, p := range places {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := p.run(t, func(t *testing.T, c caller) {
+				results := c.send(c.insertion("written"), "SELECT generate_series(1, 3)", "SELECT event FROM "+c.effects.Sanitize(),
+					"SELECT 1 WHERE false", "SELECT generate_series(4, 5)", "SELECT generate_series(6, 7)")
+				defer results.Close()
+
+				tag, err := results.Exec()
+				require.OK(t, err)
+				require.Equal(t, "tag of Exec", tag.String(), "INSERT 0 1")
+
+				rows, err := results.Query()
+				require.OK(t, err)
+
+				numbers, err := pgx.CollectRows(rows, pgx.RowTo[int])
+				require.OK(t, err)
+				require.Equal(t, "rows", numbers, []int{1, 2, 3})
+				require.Equal(t, "tag of the rows", rows.CommandTag().String(), "SELECT 3")
+
+				var effect string
+
+				require.OK(t, results.QueryRow().Scan(&effect))
+				require.Equal(t, "the batch's own write", effect, "written")
+				require.ErrorIs(t, results.QueryRow().Scan(new(int)), pgx.ErrNoRows)
+
+				tag, err = results.Exec()
+				require.OK(t, err)
+				require.Equal(t, "tag of a query that Exec has read", tag.String(), "SELECT 2")
+
+				var first int
+
+				require.OK(t, results.QueryRow().Scan(&first))
+				require.Equal(t, "first of two rows", first, 6)
+				require.Equal(t, "transaction", results.Tx(), nil)
+				require.OK(t, results.Close())
+			})
+
+			if p.joins {
+				s.RequireOnce(t)
+			} else {
+				s.RequireOnce(t, "written")
+			}
+		})
+	}
+}
+
+func TestABatchHasNoResultAfterItsLastOrAfterClose(t *testing.T) {
+	t.Parallel()
+
+	requireNoResult := func(t *testing.T, results pgx.BatchResults) {
+		t.Helper()
+
+		_, err := results.Exec()
+		require.ErrorNames(t, err, "batch")
+
+		rows, err := results.Query()
+		require.ErrorNames(t, err, "batch")
+		require.Equal(t, "a row", rows.Next(), false)
+		require.ErrorNames(t, rows.Err(), "batch")
+		require.ErrorNames(t, results.QueryRow().Scan(new(int)), "batch")
+	}
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		read := c.send("SELECT 1")
+		defer read.Close()
+
+		require.OK(t, read.QueryRow().Scan(new(int)))
+		requireNoResult(t, read)
+		require.OK(t, read.Close())
+
+		unread := c.send("SELECT 1")
+		require.OK(t, unread.Close())
+		requireNoResult(t, unread)
+		require.OK(t, unread.Close())
+	})
+}
+
+func TestAFailedStatementFailsTheRestOfItsBatch(t *testing.T) {
+	t.Parallel()
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		results := c.send("SELECT 1", "SELECT 1 / n FROM generate_series(0, 0) AS n", "SELECT 3", "SELECT 4")
+		defer results.Close()
+
+		require.OK(t, results.QueryRow().Scan(new(int)))
+
+		_, err := results.Exec()
+		requireDivisionByZero(t, err)
+
+		rows, err := results.Query()
+		requireDivisionByZero(t, err)
+		requireDivisionByZero(t, rows.Err())
+		requireDivisionByZero(t, results.QueryRow().Scan(new(int)))
+		requireDivisionByZero(t, results.Close())
+		requireDivisionByZero(t, results.Close())
+	})
+}
+
+func TestCloseCallsTheCallbacksOfUnreadResultsUntilOneFails(t *testing.T) {
+	t.Parallel()
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		var (
+			batch  pgx.Batch
+			called []string
+		)
+
+		queue := func(name string, outcome error) {
+			batch.Queue("SELECT 1").Exec(func(pgconn.CommandTag) error {
+				called = append(called, name)
+
+				return outcome
+			})
+		}
+
+		queue("read", nil)
+		queue("unread", nil)
+		queue("failing", errIncomplete)
+		queue("later", nil)
+
+		results := c.SendBatch(c.ctx, &batch)
+		defer results.Close()
+
+		require.OK(t, results.QueryRow().Scan(new(int)))
+		require.ErrorIs(t, results.Close(), errIncomplete)
+		require.ErrorIs(t, results.Close(), errIncomplete)
+		require.Equal(t, "callbacks", called, []string{"unread", "failing"})
+	})
+}
+
+func TestValuesDecodesEachColumn(t *testing.T) {
+	t.Parallel()
+
+	// pgx has no codec for pg_lsn.
+	const query = `SELECT n, '', NULL::int, '{"a": true}'::jsonb, '0/1'::pg_lsn FROM generate_series(1, 2) AS n`
+
+	valuesOf := func(row pgx.CollectableRow) ([]any, error) { return row.Values() }
+	want := [][]any{
+		{int32(1), "", nil, map[string]any{"a": true}, "0/1"},
+		{int32(2), "", nil, map[string]any{"a": true}, "0/1"},
+	}
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		rows, _ := c.Query(c.ctx, query)
+		got, err := pgx.CollectRows(rows, valuesOf)
+		require.OK(t, err)
+		require.Equal(t, "values", got, want)
+
+		rows, _ = c.Query(c.ctx, "SELECT '0/1'::pg_lsn AS position", pgx.QueryResultFormats{pgx.BinaryFormatCode})
+		named, err := pgx.CollectOneRow(rows, pgx.RowToMap)
+		require.OK(t, err)
+		require.Equal(t, "an unknown type in binary", named, map[string]any{"position": []byte{0, 0, 0, 0, 0, 0, 0, 1}})
+
+		results := c.send(query)
+		defer results.Close()
+
+		rows, _ = results.Query()
+		got, err = pgx.CollectRows(rows, valuesOf)
+		require.OK(t, err)
+		require.Equal(t, "values in a batch", got, want)
+		require.OK(t, results.Close())
+	})
+}
+
+func TestRowsHaveNoValuesUnlessNextHasFoundARow(t *testing.T) {
+	t.Parallel()
+
+	moves := map[string]func(rows pgx.Rows){
+		"before the first row": func(pgx.Rows) {},
+		"after the last row":   func(rows pgx.Rows) { _ = rows.Next() && rows.Next() },
+		"after Close":          func(rows pgx.Rows) { rows.Next(); rows.Close() },
+	}
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		for when, move := range moves {
+			rows, err := c.Query(c.ctx, "SELECT 1")
+			require.OK(t, err)
+			move(rows)
+
+			if raw := rows.RawValues(); len(raw) > 0 {
+				t.Errorf("RawValues %s: got %q", when, raw)
+			}
+
+			if values, err := rows.Values(); values != nil || err == nil {
+				t.Errorf("Values %s: got %v and the error %v", when, values, err)
+			}
+
+			if rows.Scan(new(int)) == nil {
+				t.Errorf("Scan %s: no error", when)
+			}
+
+			rows.Close()
+		}
+	})
+}
+
+func TestAValueThatCannotBeDecodedClosesItsRows(t *testing.T) {
+	t.Parallel()
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		rows, err := c.Query(c.ctx, "SELECT n, '1e999'::json FROM generate_series(1, 2) AS n") // too large for a float64
+		require.OK(t, err)
+
+		defer rows.Close()
+
+		require.Equal(t, "a row", rows.Next(), true)
+
+		values, err := rows.Values()
+		require.ErrorNames(t, err, "1e999")
+		require.Equal(t, "values", values, nil)
+		require.Equal(t, "connections in use", c.plain.Stat().AcquiredConns(), 0)
+		require.Equal(t, "a further row", rows.Next(), false)
+		require.ErrorIs(t, rows.Err(), err)
+	})
+}
+
+func TestABatchBeginsATransactionOnlyOutsideAHandler(t *testing.T) {
+	t.Parallel()
+
+	for name, p := range places {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := p.run(t, func(t *testing.T, c caller) {
+				var batch pgx.Batch
+
+				batch.BeginTx(pgx.TxOptions{})
+				batch.Queue(c.insertion("in the batch"))
+
+				results := c.SendBatch(c.ctx, &batch)
+				if p.inHandler {
+					require.ErrorNames(t, results.Close(), "BeginTx")
+					require.ErrorIs(t, results.Tx().Rollback(c.ctx), pgx.ErrTxClosed)
+
+					return
+				}
+
+				require.OK(t, errors.Join(results.Close(), c.insert(c.ctx, results.Tx(), "later"), results.Tx().Commit(c.ctx)))
+			})
+
+			if p.inHandler {
+				s.RequireOnce(t)
+			} else {
+				s.RequireOnce(t, "in the batch", "later")
+			}
+		})
+	}
+}
+
+func TestAHandlerSendsABatchInATransactionOfItsOwn(t *testing.T) {
+	t.Parallel()
+
+	s := places["in a handler with WithoutTx"].run(t, func(t *testing.T, c caller) {
+		require.OK(t, pgx.BeginFunc(c.ctx, c.sender.(*pgxinbox.Pool), func(tx pgx.Tx) error {
+			c.sender = tx
+
+			return c.send(c.insertion("kept")).Close()
+		}))
+	})
+	s.RequireOnce(t, "kept")
+}
