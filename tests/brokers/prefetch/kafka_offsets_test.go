@@ -334,3 +334,25 @@ func TestAnOffsetBeyondTheEndIsReplacedByWhatIsDone(t *testing.T) {
 
 	tp.awaitCommitted(map[int32]int64{0: 3})
 }
+
+func TestPartitionOffsetReturnsTheEndOfEachPartition(t *testing.T) {
+	t.Parallel()
+
+	tp := newTopic(t, address(t, "kafka"), 3, nil)
+	tp.publish(0, "a", "b", "c")
+	tp.publish(2, "d")
+
+	sub := tp.subscriber(tp.config())
+	defer func() { require.OK(t, sub.Close()) }()
+
+	var offsets wmkafka.PartitionOffset
+
+	require.Eventually(t, "the leader of the empty partition answers", func() bool {
+		var err error
+
+		offsets, err = sub.PartitionOffset(tp.name)
+
+		return err == nil
+	})
+	require.Equal(t, "offsets", offsets, wmkafka.PartitionOffset{0: 3, 1: 0, 2: 1})
+}
