@@ -118,6 +118,9 @@ func (c caller) send(queries ...string) pgx.BatchResults {
 	return c.SendBatch(c.ctx, &batch)
 }
 
+// release frees the connection of a test that has failed, so that its pool can close.
+func release(results pgx.BatchResults) { _ = results.Close() }
+
 func (c caller) insertion(effect string) string {
 	return "INSERT INTO " + c.effects.Sanitize() + " (event) VALUES ('" + effect + "')"
 }
@@ -141,7 +144,7 @@ func TestTheResultsOfABatchAreReadInTurn(t *testing.T) {
 			s := p.run(t, func(t *testing.T, c caller) {
 				results := c.send(c.insertion("written"), "SELECT generate_series(1, 3)", "SELECT event FROM "+c.effects.Sanitize(),
 					"SELECT 1 WHERE false", "SELECT generate_series(4, 5)", "SELECT generate_series(6, 7)")
-				defer results.Close()
+				defer release(results)
 
 				tag, err := results.Exec()
 				require.OK(t, err)
@@ -200,7 +203,7 @@ func TestABatchHasNoResultAfterItsLastOrAfterClose(t *testing.T) {
 
 	inEachPlace(t, func(t *testing.T, c caller) {
 		read := c.send("SELECT 1")
-		defer read.Close()
+		defer release(read)
 
 		require.OK(t, read.QueryRow().Scan(new(int)))
 		requireNoResult(t, read)
@@ -218,7 +221,7 @@ func TestAFailedStatementFailsTheRestOfItsBatch(t *testing.T) {
 
 	inEachPlace(t, func(t *testing.T, c caller) {
 		results := c.send("SELECT 1", "SELECT 1 / n FROM generate_series(0, 0) AS n", "SELECT 3", "SELECT 4")
-		defer results.Close()
+		defer release(results)
 
 		require.OK(t, results.QueryRow().Scan(new(int)))
 
@@ -257,7 +260,7 @@ func TestCloseCallsTheCallbacksOfUnreadResultsUntilOneFails(t *testing.T) {
 		queue("later", nil)
 
 		results := c.SendBatch(c.ctx, &batch)
-		defer results.Close()
+		defer release(results)
 
 		require.OK(t, results.QueryRow().Scan(new(int)))
 		require.ErrorIs(t, results.Close(), errIncomplete)
@@ -290,7 +293,7 @@ func TestValuesDecodesEachColumn(t *testing.T) {
 		require.Equal(t, "an unknown type in binary", named, map[string]any{"position": []byte{0, 0, 0, 0, 0, 0, 0, 1}})
 
 		results := c.send(query)
-		defer results.Close()
+		defer release(results)
 
 		rows, _ = results.Query()
 		got, err = pgx.CollectRows(rows, valuesOf)
@@ -305,7 +308,7 @@ func TestRowsHaveNoValuesUnlessNextHasFoundARow(t *testing.T) {
 
 	moves := map[string]func(rows pgx.Rows){
 		"before the first row": func(pgx.Rows) {},
-		"after the last row":   func(rows pgx.Rows) { _ = rows.Next() && rows.Next() },
+		"after the last row":   func(rows pgx.Rows) { rows.Next(); rows.Next() },
 		"after Close":          func(rows pgx.Rows) { rows.Next(); rows.Close() },
 	}
 
