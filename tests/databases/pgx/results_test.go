@@ -16,6 +16,7 @@ import (
 
 // sender is what a pool and a transaction have in common.
 type sender interface {
+	Begin(ctx context.Context) (pgx.Tx, error)
 	Query(ctx context.Context, query string, args ...any) (pgx.Rows, error)
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
@@ -392,11 +393,53 @@ func TestAHandlerSendsABatchInATransactionOfItsOwn(t *testing.T) {
 	t.Parallel()
 
 	s := places["in a handler with WithoutTx"].run(t, func(t *testing.T, c caller) {
-		require.OK(t, pgx.BeginFunc(c.ctx, c.sender.(*pgxinbox.Pool), func(tx pgx.Tx) error {
+		require.OK(t, pgx.BeginFunc(c.ctx, c.sender, func(tx pgx.Tx) error {
 			c.sender = tx
 
 			return c.send(c.insertion("kept")).Close()
 		}))
 	})
 	s.RequireOnce(t, "kept")
+}
+
+func TestRowsHaveTheTypesThatDecodeTheirRawValues(t *testing.T) {
+	t.Parallel()
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		rows, _ := c.Query(c.ctx, "SELECT 7")
+
+		number, err := pgx.CollectOneRow(rows, func(row pgx.CollectableRow) (n int, err error) {
+			err = pgx.ScanRow(rows.TypeMap(), row.FieldDescriptions(), row.RawValues(), &n)
+
+			return n, err
+		})
+		require.OK(t, err)
+		require.Equal(t, "number", number, 7)
+	})
+}
+
+func TestLargeObjectsWorkOnlyOutsideTheEventsTransaction(t *testing.T) {
+	t.Parallel()
+
+	for name, p := range places {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			p.run(t, func(t *testing.T, c caller) {
+				tx, err := c.Begin(c.ctx)
+				require.OK(t, err)
+
+				defer func() { require.OK(t, tx.Rollback(c.ctx)) }()
+
+				objects := tx.LargeObjects()
+
+				_, err = objects.Create(c.ctx, 0)
+				if p.joins {
+					require.ErrorIs(t, err, pgx.ErrTxClosed)
+				} else {
+					require.OK(t, err)
+				}
+			})
+		})
+	}
 }
