@@ -82,13 +82,25 @@ func (r *borrowedResults) QueryRow() pgx.Row {
 	return firstRow{rows}
 }
 
+// Close releases the connection, unless the batch has begun a transaction, which then owns the connection.
 func (r *borrowedResults) Close() error {
-	defer r.loan.release()
+	if r.BatchResults.Tx() == nil {
+		defer r.loan.release()
+	}
 
 	return r.watch(r.BatchResults.Close)
 }
 
-// borrowedTx is a real transaction that a handler's goroutine has begun, see [Pool.beginReal].
+func (r *borrowedResults) Tx() pgx.Tx {
+	tx := r.BatchResults.Tx()
+	if tx == nil {
+		return nil
+	}
+
+	return borrowedTx{tx, r.loan.release}
+}
+
+// borrowedTx is a real transaction that a handler's goroutine has begun, with [Pool.beginReal] or in a batch.
 type borrowedTx struct {
 	pgx.Tx
 

@@ -13,7 +13,6 @@ package pgxinbox
 
 import (
 	"context"
-	"errors"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -66,14 +65,7 @@ func (w watched) Query(ctx context.Context, query string, args ...any) (pgx.Rows
 	return failedResults(err).Query()
 }
 
-var errBeginsInHandler = errors.New("pgxinbox: a handler cannot send a batch with BeginTx: " +
-	"call the pool's BeginTx, and send the batch in that transaction")
-
 func (w watched) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	if beginsTx(b) { // closing the results releases the connection, which the transaction would still need
-		return pgx.FailedBatchResults(b, errBeginsInHandler)
-	}
-
 	l, err := w.borrow(ctx)
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)

@@ -356,7 +356,7 @@ func TestAValueThatCannotBeDecodedClosesItsRows(t *testing.T) {
 	})
 }
 
-func TestABatchBeginsATransactionOnlyOutsideAHandler(t *testing.T) {
+func TestABatchBeginsATransactionOnlyOutsideAHandlersTransaction(t *testing.T) {
 	t.Parallel()
 
 	for name, p := range places {
@@ -370,7 +370,7 @@ func TestABatchBeginsATransactionOnlyOutsideAHandler(t *testing.T) {
 				batch.Queue(c.insertion("in the batch"))
 
 				results := c.SendBatch(c.ctx, &batch)
-				if p.inHandler {
+				if p.joins {
 					require.ErrorNames(t, results.Close(), "BeginTx")
 					require.ErrorIs(t, results.Tx().Rollback(c.ctx), pgx.ErrTxClosed)
 
@@ -380,7 +380,7 @@ func TestABatchBeginsATransactionOnlyOutsideAHandler(t *testing.T) {
 				require.OK(t, errors.Join(results.Close(), c.insert(c.ctx, results.Tx(), "later"), results.Tx().Commit(c.ctx)))
 			})
 
-			if p.inHandler {
+			if p.joins {
 				s.RequireOnce(t)
 			} else {
 				s.RequireOnce(t, "in the batch", "later")
