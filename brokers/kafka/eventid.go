@@ -12,6 +12,8 @@ import (
 // EventID is a function for inbox.WithEventID. It returns the metadata "event_id", the CloudEvents id header or the
 // UUID, or else the message's [Coordinates]. If CloudEvents have their id in the body, also pass
 // inbox.WithKnownProducers. For topics of Debezium's outbox event router use [DebeziumEventID].
+//
+// A tombstone usually has no other id than its coordinates, so a topic with tombstones needs this function.
 func EventID(msg *message.Message) string {
 	if id := bridge.DefaultEventID(msg); id != "" {
 		return id

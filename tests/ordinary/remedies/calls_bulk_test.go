@@ -3,9 +3,7 @@ package remedies_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,34 +14,16 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// Reports: mainflux 1332, sidekiq-throttled 36, Hangfire 1183.
+// Reports: sidekiq-throttled 36, Hangfire 1183.
 func TestManyCallsUnderSubscriber(t *testing.T) {
 	t.Parallel()
-
-	followInBothWirings(t, []remedy{{
-		name:    "joining the errors of a loop",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"Continue after an error, and join the errors."},
-		run:     mailAFlakyList,
-		problem: "12 of 30 mails in 17 calls, 1 dead letters",
-		want:    "30 of 30 mails in 40 calls, 0 dead letters",
-	}, {
-		name:    "ending a loop at a 429",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"Return at once only if the provider refuses all calls"},
-		run:     mailAListUnderAQuota,
-		problem: "30 mails, 30 refusals",
-		want:    "30 mails, 2 refusals",
-	}})
 
 	follow(t, []remedy{{
 		name:    "Throttle for a rate limit",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Add Watermill's `Throttle` to the handler, and divide the provider's rate among your instances", "also divide the rate by the calls of each event"},
+		quotes:  []string{"Add Watermill's `Throttle` to the handler, and divide the provider's rate among your instances"},
 		run:     mailUnderARateLimit,
 		problem: "refusals: true",
 		want:    "refusals: false",
@@ -70,79 +50,6 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 	}})
 }
 
-// mailAFlakyList has a provider that fails the first call for every third recipient.
-func mailAFlakyList(t *testing.T, s *shop) string {
-	var (
-		mail   provider
-		called sync.Map
-		calls  atomic.Int32
-	)
-
-	recipients := running.Numbered("%d", 30)
-	send := func(_ context.Context, id, key string) error {
-		calls.Add(1)
-
-		_, again := called.LoadOrStore(id, true)
-		if !again && slices.Index(recipients, id)%3 == 0 {
-			return errFirstAttempt
-		}
-
-		mail.send(key)
-
-		return nil
-	}
-
-	s.openForSlowHandler()
-	s.handleOneStoredOrder(func(ctx context.Context) error {
-		if s.follows {
-			return mailAll(ctx, recipients, send)
-		}
-
-		for _, id := range recipients {
-			if err := mailAll(ctx, []string{id}, send); err != nil {
-				return err
-			}
-		}
-
-		return nil
-	})
-
-	_, mails := mail.counts()
-
-	return fmt.Sprint(mails, " of ", len(recipients), " mails in ", calls.Load(), " calls, ", len(testdb.Dead(t, s.ib)), " dead letters")
-}
-
-// mailAListUnderAQuota has a provider that accepts ten calls in each attempt.
-func mailAListUnderAQuota(_ *testing.T, s *shop) string {
-	var mails, refusals atomic.Int32
-
-	refusal := errTooManyRequests
-	if !s.follows {
-		refusal = errors.New("an error that the loop does not recognise")
-	}
-
-	s.openForSlowHandler()
-	s.handleOneStoredOrder(func(ctx context.Context) error {
-		quota := 10
-
-		return mailAll(ctx, running.Numbered("%d", 30), func(context.Context, string, string) error {
-			if quota == 0 {
-				refusals.Add(1)
-
-				return refusal
-			}
-
-			quota--
-
-			mails.Add(1)
-
-			return nil
-		})
-	})
-
-	return fmt.Sprint(mails.Load(), " mails, ", refusals.Load(), " refusals")
-}
-
 // rateLimit allows a burst of calls, and then a number for each second since the first call.
 type rateLimit struct {
 	burst, perSecond float64
@@ -152,7 +59,7 @@ type rateLimit struct {
 	accepted float64
 }
 
-func (l *rateLimit) allows(calls float64) bool {
+func (l *rateLimit) allows() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -160,17 +67,17 @@ func (l *rateLimit) allows(calls float64) bool {
 		l.first = time.Now()
 	}
 
-	if l.accepted+calls > l.burst+l.perSecond*time.Since(l.first).Seconds() {
+	if l.accepted+1 > l.burst+l.perSecond*time.Since(l.first).Seconds() {
 		return false
 	}
 
-	l.accepted += calls
+	l.accepted++
 
 	return true
 }
 
 func mailUnderARateLimit(t *testing.T, s *shop) string {
-	const providerRate, instances, callsPerEvent, backlog = 10, 2, 2, 20
+	const providerRate, instances, backlog = 10, 2, 30
 
 	var refused atomic.Bool
 
@@ -182,7 +89,7 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 		require.OK(t, instance.ib.Pause(t.Context(), "billing")) // builds the backlog, however slow the machine is
 
 		handler := instance.addSlowHandler(func(msg *message.Message) error {
-			if limit.allows(callsPerEvent) {
+			if limit.allows() {
 				return nil
 			}
 
@@ -191,7 +98,7 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 			return inbox.RetryAfter(msg.Context(), 200*time.Millisecond, errTooManyRequests)
 		})
 		if s.follows {
-			handler.AddMiddleware(middleware.NewThrottle(providerRate, instances*callsPerEvent*time.Second).Middleware)
+			handler.AddMiddleware(middleware.NewThrottle(providerRate, instances*time.Second).Middleware)
 		}
 
 		instance.run()

@@ -28,7 +28,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "a token in its own Once",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Make each such value in its own `Once`", "stays in the inbox's tables as clear text"},
+		quotes:  []string{"Make each other value in its own `Once`", "stays in the inbox's tables as clear text"},
 		run:     inviteWithARandomToken,
 		problem: "1 mails, the link works: false, clear text: false",
 		want:    "1 mails, the link works: true, clear text: true",

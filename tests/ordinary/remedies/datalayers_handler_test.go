@@ -93,7 +93,7 @@ func TestDataLayersInAHandler(t *testing.T) {
 		name: "reading the clock",
 		page: "docs/data-layers.md",
 		quotes: []string{
-			"Use `clock_timestamp()`.",
+			"Use `statement_timestamp()`.",
 		},
 		engines: []testdb.Engine{testdb.PQ},
 		run:     layersClock,
@@ -310,7 +310,7 @@ func layersOverlap(_ *testing.T, s *shop) string {
 func layersClock(_ *testing.T, s *shop) string {
 	query := "SELECT now()::text"
 	if s.follows {
-		query = "SELECT clock_timestamp()::text"
+		query = "SELECT statement_timestamp()::text"
 	}
 
 	s.open()

@@ -2,9 +2,11 @@ package remedies_test
 
 import (
 	"database/sql"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +14,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -57,6 +61,27 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 		run:     topicCycle{"orders", "events"}.run,
 		problem: "Publish returns: false",
 		want:    "Publish returns: true",
+	}, {
+		name:    "publishing only when the router runs",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"only after `<-router.Running()`"},
+		run:     publishAtTheStart,
+		problem: "map[]",
+		want:    "map[0:1]",
+	}, {
+		name:    "a broker for the messages of Subscriber",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"**a stop can lose their messages despite the setting**. Publish these messages to a broker."},
+		run:     stopBehindStoredMessages{}.run,
+		problem: "messages are lost: true",
+		want:    "messages are lost: false",
+	}, {
+		name:    "a broker for the messages of AddHandler's retries",
+		page:    "docs/rare-cases.md",
+		quotes:  []string{"or for a retry under `AddHandler`"},
+		run:     stopBehindStoredMessages{isRetry: true}.run,
+		problem: "messages are lost: true",
+		want:    "messages are lost: false",
 	}})
 
 	follow(t, []remedy{{
@@ -227,4 +252,82 @@ func publishToAFailingHandler(t *testing.T, s *shop) string {
 	ended()
 
 	return result
+}
+
+// publishAtTheStart has a careless request that arrives while the router still runs its plugins.
+func publishAtTheStart(t *testing.T, s *shop) string {
+	const blocks = true
+
+	channel, events := s.openOnGoChannel(blocks)
+	s.router.AddConsumerHandler("billing", "orders", channel, s.charge)
+
+	if !s.follows {
+		s.router.AddPlugin(func(*message.Router) error { return events.Publish("orders", newOrder(0)) })
+	}
+
+	stop := s.run()
+
+	if s.follows {
+		running.Publish(t, events, "orders", newOrder(0))
+	}
+
+	stop()
+
+	return fmt.Sprint(s.db.Effects(t))
+}
+
+// stopBehindStoredMessages stops a service while the messages of its first handler wait for its second handler.
+type stopBehindStoredMessages struct{ isRetry bool }
+
+func (c stopBehindStoredMessages) run(t *testing.T, s *shop) string {
+	var (
+		isShipping atomic.Bool
+		shipped    atomic.Int32
+	)
+
+	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+
+	s.openForSlowHandler(inbox.WithoutHandlers("shipping"))
+
+	events := s.events
+	if !s.follows {
+		var err error
+
+		events, err = s.ib.Publisher("channel", channel)
+		require.OK(t, err)
+	}
+
+	bill := func(msg *message.Message) error {
+		paid := message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)
+
+		return errors.Join(s.charge(msg), events.Publish("paid", paid), s.failOnce(msg))
+	}
+
+	s.router.AddConsumerHandler("shipping", "paid", channel, func(msg *message.Message) error {
+		isShipping.Store(true)
+		<-msg.Context().Done() // it is busy until the stop
+		shipped.Add(1)
+
+		return nil
+	})
+
+	if c.isRetry {
+		require.OK(t, errorOf(s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, bill, s.retryOptions(inbox.WithoutOrder())...)))
+	} else {
+		s.addSlowHandler(bill).AddMiddleware(s.ib.Middleware)
+	}
+
+	stop := s.run()
+
+	for number := range wave {
+		s.deliver(newOrder(number))
+	}
+
+	s.db.AwaitEffects(t, "0", "1", "2", "3")
+	require.Eventually(t, "the messages", func() bool { return isShipping.Load() || s.broker.distinct("paid") == wave })
+	stop()
+
+	saved := fixture.CountWaiting(t, s.db)
+
+	return fmt.Sprint("messages are lost: ", int(shipped.Load())+saved+s.broker.distinct("paid") < wave)
 }

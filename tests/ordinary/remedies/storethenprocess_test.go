@@ -253,9 +253,9 @@ func TestStoreThenProcess(t *testing.T) {
 const shortRemedyLease = 5 * time.Second
 
 // openForSlowHandler is open with the router of docs/store-then-process.md.
-func (s *shop) openForSlowHandler() {
+func (s *shop) openForSlowHandler(opts ...inbox.Option) {
 	s.t.Helper()
-	s.open()
+	s.open(opts...)
 
 	s.middlewares = []message.HandlerMiddleware{
 		inbox.FailuresOnly(s.poisonQueue), inbox.RecordErrors,

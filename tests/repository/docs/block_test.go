@@ -40,6 +40,7 @@ var packages = map[string]string{
 	"console":    "github.com/watermill-inbox/inbox/console",
 	"prometheus": "github.com/prometheus/client_golang/prometheus",
 	"sql":        "database/sql",
+	"slices":     "slices",
 	"strconv":    "strconv",
 	"strings":    "strings",
 	"sync":       "sync",

@@ -1,0 +1,203 @@
+package remedies_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// Reports: mainflux 1332, sidekiq-throttled 36.
+func TestManyRecipients(t *testing.T) {
+	t.Parallel()
+
+	followInBothWirings(t, []remedy{{
+		name: "a message for each recipient",
+		page: "docs/store-then-process.md",
+		quotes: []string{
+			"publish one message for each recipient", "For an invalid address, return `inbox.Reject(ctx, err)`",
+			"so give each call its own message",
+		},
+		run:     mailACampaign,
+		problem: "3 mails, 0 refusals, 1 dead letters",
+		want:    "16 mails, 0 refusals, 2 dead letters",
+	}})
+
+	follow(t, []remedy{{
+		name:    "a lower concurrency behind a slow Throttle",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"and delays a stop. Below one message a second, lower `WithConcurrency`."},
+		run:     stopBehindAThrottle,
+		problem: "the stop has waited for 16 messages",
+		want:    "the stop has waited for 2 messages",
+	}})
+}
+
+var (
+	errInvalidAddress  = errors.New("422 invalid address")
+	errTooManyRequests = errors.New("429 Too Many Requests")
+)
+
+// campaign has 18 recipients, of which two are invalid, and a provider with a rate limit.
+type campaign struct {
+	provider
+
+	recipients []message.Payload
+	limit      rateLimit
+	refusals   atomic.Int32
+}
+
+const campaignRate = 20 // calls a second
+
+func newCampaign() *campaign {
+	c := &campaign{limit: rateLimit{burst: 5, perSecond: campaignRate}}
+	for _, address := range running.Numbered("%d@example.com", 16) {
+		c.recipients = append(c.recipients, message.Payload(address))
+	}
+
+	c.recipients = slices.Insert(c.recipients, 3, message.Payload("invalid"), message.Payload("invalid"))
+
+	return c
+}
+
+func (c *campaign) mail(ctx context.Context, step string, address message.Payload) error {
+	_, err := inbox.Once(ctx, step, func(ctx context.Context) ([]byte, error) {
+		switch {
+		case !c.limit.allows():
+			c.refusals.Add(1)
+
+			return nil, inbox.RetryAfter(ctx, time.Second, errTooManyRequests)
+		case string(address) == "invalid":
+			return nil, inbox.Reject(ctx, errInvalidAddress)
+		default:
+			c.send("")
+
+			return nil, nil
+		}
+	})
+
+	return err
+}
+
+// start runs an instance with both handlers. The first attempt to split the campaign fails.
+func (c *campaign) start(s *shop) (campaigns running.Broker, stop func()) {
+	campaigns = running.NewBroker()
+	s.expected = deadLetterLines
+
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error { return c.mail(msg.Context(), "mail", msg.Payload) }).
+		AddMiddleware(middleware.NewThrottle(campaignRate, time.Second).Middleware)
+	s.router.AddConsumerHandler("campaigns", "campaigns", campaigns, func(msg *message.Message) error {
+		return errors.Join(splitCampaign(msg.Context(), s.events, c.recipients), s.failOnce(msg))
+	})
+
+	return campaigns, s.run()
+}
+
+// mailInOneHandler is the careless service.
+func (c *campaign) mailInOneHandler(s *shop) {
+	s.openForSlowHandler()
+	s.handleOneStoredOrder(func(ctx context.Context) error {
+		for i, address := range c.recipients {
+			if err := c.mail(ctx, fmt.Sprint("mail ", i), address); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	})
+}
+
+// mailThroughADeployment sends the campaign three times, and gives all its mails to the old and to the new instance.
+func (c *campaign) mailThroughADeployment(t *testing.T, s *shop) {
+	campaigns, stop := c.start(s)
+	sent := newOrder(0)
+
+	for range 3 {
+		msg := sent.Copy()
+		campaigns <- msg
+
+		require.Eventually(t, "an answer", routed.AnswerOf(msg).IsGiven)
+	}
+
+	mails := s.broker.messages("mails")
+	s.deliver(mails[:len(mails)/2]...)
+	stop()
+
+	next := newShop(t, s.db, true)
+	next.isOrdinary = s.isOrdinary
+	c.start(next)
+	next.deliver(mails...)
+	next.awaitNothingUnfinished()
+}
+
+func mailACampaign(t *testing.T, s *shop) string {
+	c := newCampaign()
+	if s.follows {
+		c.mailThroughADeployment(t, s)
+	} else {
+		c.mailInOneHandler(s)
+	}
+
+	_, mails := c.counts()
+
+	return fmt.Sprint(mails, " mails, ", c.refusals.Load(), " refusals, ", len(testdb.Dead(t, s.ib)), " dead letters")
+}
+
+// stopBehindAThrottle counts the messages that the stop has to wait for. The throttle begins to pass them in the stop.
+func stopBehindAThrottle(t *testing.T, s *shop) string {
+	const backlog = 20
+
+	var waiting, passed atomic.Int32
+
+	concurrency, opts := 16, []inbox.SubscriberOption(nil)
+	if s.follows {
+		concurrency = 2
+		opts = append(opts, inbox.WithConcurrency(concurrency))
+	}
+
+	stopping := make(chan struct{})
+	awaitTheStop := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			waiting.Add(1)
+			<-stopping
+
+			return h(msg)
+		}
+	}
+
+	s.openForSlowHandler()
+	s.addSlowHandler(func(*message.Message) error {
+		passed.Add(1)
+
+		return nil
+	}, opts...).AddMiddleware(awaitTheStop, middleware.NewThrottle(campaignRate, time.Second).Middleware)
+	stop := s.run()
+
+	for number := range backlog {
+		s.deliver(newOrder(number))
+	}
+
+	require.Eventually(t, "all handlers", func() bool { return int(waiting.Load()) == concurrency })
+
+	go func() {
+		<-s.source // closed by the stop
+		close(stopping)
+	}()
+
+	stop()
+
+	return fmt.Sprint("the stop has waited for ", passed.Load(), " messages")
+}

@@ -1,0 +1,54 @@
+package remedies_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// tests/ordinary/adoption runs the recipe's router.
+func TestALoopThatAckedEveryError(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "and a poison queue",
+		page:    "docs/recipes.md",
+		quotes:  []string{"pass a `PoisonQueue` to `FailuresOnly` in place of the nil"},
+		run:     ackEveryError,
+		problem: "[nacked nacked nacked], 0 poisoned",
+		want:    "[acked acked acked], 3 poisoned",
+	}})
+}
+
+// ackEveryError has a message without an id, a body that outlasts WithTxTimeout, and a body whose commit fails.
+func ackEveryError(t *testing.T, s *shop) string {
+	s.expected = []string{"no-event-id"}
+	s.openOrdinary(inbox.WithTxTimeout(slowCall / 2))
+
+	if s.follows {
+		s.middlewares[0] = inbox.FailuresOnly(s.poisonQueue)
+	}
+
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if numberOf(msg) == 1 {
+			_ = s.chargeSlowly(msg)
+		} else {
+			_, _ = s.repo.BeginTx(msg.Context(), nil) // a transaction that is left open fails the commit
+		}
+
+		return nil
+	})
+	s.run()
+
+	anonymous := newOrder(0)
+	anonymous.UUID = ""
+	answers := []string{s.deliverOnce(anonymous), s.deliverOnce(newOrder(1)), s.deliverOnce(newOrder(2))}
+
+	require.Equal(t, "warnings that fit both answers", len(s.log.Warnings("does not handle messages that have no event id")), 1)
+
+	return fmt.Sprint(answers, ", ", len(s.broker.messages("poison")), " poisoned")
+}
