@@ -25,17 +25,23 @@ func TestAPresetWaitsLongerInsteadOfTheGracePeriod(t *testing.T) {
 		wait       time.Duration
 	}{
 		"rabbitmq": {
-			func(url, consumer string) (message.Subscriber, error) { return amqp.NewDurableSubscriber(url, consumer) },
+			func(url, consumer string) (message.Subscriber, error) {
+				return amqp.NewDurableSubscriber(url, consumer)
+			},
 			func(url string) (message.Publisher, error) { return amqp.NewDurablePublisher(url) },
 			10 * time.Second,
 		},
 		"nats": {
-			func(url, consumer string) (message.Subscriber, error) { return nats.NewDurableSubscriber(url, consumer) },
+			func(url, consumer string) (message.Subscriber, error) {
+				return nats.NewDurableSubscriber(url, consumer)
+			},
 			func(url string) (message.Publisher, error) { return nats.NewDurablePublisher(url) },
 			10 * time.Second,
 		},
 		"kafka": {
-			func(url, consumer string) (message.Subscriber, error) { return kafka.NewDurableSubscriber(url, consumer) },
+			func(url, consumer string) (message.Subscriber, error) {
+				return kafka.NewDurableSubscriber(url, consumer)
+			},
 			func(url string) (message.Publisher, error) { return kafka.NewDurablePublisher(url) },
 			5 * time.Second,
 		},
