@@ -1,5 +1,4 @@
-// Package otelinbox traces events through an inbox with OpenTelemetry, and exports the metrics of package metrics.
-// The gauges need [Telemetry.Watch].
+// Package otelinbox traces and measures events in an inbox with OpenTelemetry.
 //
 //	t, err := otelinbox.New()
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(t.Hooks()))
@@ -22,4 +21,32 @@
 //
 // Attributes follow the semantic conventions for messaging. They contain ids, names and numbers, but no payloads,
 // metadata or error messages, which might quote a payload. The error.type attribute is the Go type of an error.
+//
+// # Metrics
+//
+// The metrics and their attributes have other names than in package metrics, so the project's alerts and dashboard do
+// not work with this package. If both packages export to one Prometheus registry, the scrape fails; pass a no-op
+// provider to [WithMeterProvider]. See [Monitoring].
+//
+// [Telemetry.Hooks] updates these counters:
+//
+//	inbox.events.processed    inbox.attempts.failed     inbox.dead_letters   inbox.rows.purged
+//	inbox.events.duplicates   inbox.attempts.postponed  inbox.leases.lost    inbox.rows.archived
+//	inbox.events.collisions   inbox.attempts.retried    inbox.upkeep.passes
+//
+// It also updates these histograms:
+//
+//	inbox.step.duration  inbox.handler.duration  inbox.batch.size  inbox.event.lag
+//
+// [Telemetry.Watch] adds these gauges:
+//
+//	inbox.up                inbox.unfinished           inbox.paused               inbox.size
+//	inbox.consumer.state    inbox.unfinished.at_least  inbox.blocked_keys         inbox.retention
+//	inbox.subscriber.ready  inbox.unprocessed.oldest   inbox.upkeep.last_success  inbox.partitions
+//	inbox.scales_to_zero    inbox.unpublished          inbox.upkeep.last_failure  inbox.partitions.oldest_end
+//	                        inbox.unpublished.oldest
+//
+// The attribute messaging.consumer.group.name names the consumer.
+//
+// [Monitoring]: https://github.com/watermill-inbox/inbox/blob/main/docs/monitoring.md#opentelemetrys-metrics
 package otelinbox
