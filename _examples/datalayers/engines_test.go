@@ -41,6 +41,12 @@ func onEachEngine(t *testing.T, sentence string, test func(t *testing.T, db data
 	}
 }
 
+// onPostgres runs a test in a subtest, so that `go test -run /sqlite` leaves it out.
+func onPostgres(t *testing.T, test func(t *testing.T, db database)) {
+	t.Helper()
+	t.Run(inbox.Postgres.String(), func(t *testing.T) { test(t, newDatabase(t, inbox.Postgres)) })
+}
+
 func newDatabase(t *testing.T, engine inbox.Dialect, opts ...inbox.Option) database {
 	t.Helper()
 

@@ -218,76 +218,77 @@ func pgxStack(t *testing.T, dsn string) stack {
 func TestSettingsOnThePoolApplyToWebRequests(t *testing.T) {
 	t.Parallel()
 
-	const size = 9
+	onPostgres(t, func(t *testing.T, db database) {
+		const size = 9
 
-	db := newDatabase(t, inbox.Postgres)
+		config, err := pgx.ParseConfig(db.dsn)
+		check(t, err)
 
-	config, err := pgx.ParseConfig(db.dsn)
-	check(t, err)
+		var opened atomic.Int64
 
-	var opened atomic.Int64
+		pool := stdlib.OpenDB(*config, stdlib.OptionAfterConnect(func(context.Context, *pgx.Conn) error {
+			opened.Add(1)
 
-	pool := stdlib.OpenDB(*config, stdlib.OptionAfterConnect(func(context.Context, *pgx.Conn) error {
-		opened.Add(1)
+			return nil
+		}))
+		pool.SetMaxOpenConns(size)
+		pool.SetMaxIdleConns(size)
+		pool.SetConnMaxLifetime(time.Hour)
+		pool.SetConnMaxIdleTime(time.Hour)
 
-		return nil
-	}))
-	pool.SetMaxOpenConns(size)
-	pool.SetMaxIdleConns(size)
-	pool.SetConnMaxLifetime(time.Hour)
-	pool.SetConnMaxIdleTime(time.Hour)
+		orm, err := gorm.Open(gormpostgres.New(gormpostgres.Config{Conn: pool}))
+		check(t, err)
 
-	orm, err := gorm.Open(gormpostgres.New(gormpostgres.Config{Conn: pool}))
-	check(t, err)
+		orm, err = JoinGORM(orm, newInboxOn(t, pool, db), &gorm.Config{})
+		check(t, err)
 
-	orm, err = JoinGORM(orm, newInboxOn(t, pool, db), &gorm.Config{})
-	check(t, err)
+		for range 20 {
+			var requests sync.WaitGroup
 
-	for range 20 {
-		var requests sync.WaitGroup
+			for range 10 {
+				requests.Go(func() {
+					if err := orm.Exec("SELECT pg_sleep(0.02)").Error; err != nil {
+						t.Error(err)
+					}
+				})
+			}
 
-		for range 10 {
-			requests.Go(func() {
-				if err := orm.Exec("SELECT pg_sleep(0.02)").Error; err != nil {
-					t.Error(err)
-				}
-			})
+			requests.Wait()
 		}
 
-		requests.Wait()
-	}
-
-	if opened.Load() != size || pool.Stats().Idle != size {
-		t.Errorf("200 requests have opened %d connections, of which %d are idle; want %d", opened.Load(), pool.Stats().Idle, size)
-	}
+		if opened.Load() != size || pool.Stats().Idle != size {
+			t.Errorf("200 requests have opened %d connections, of which %d are idle; want %d", opened.Load(), pool.Stats().Idle, size)
+		}
+	})
 }
 
 func TestAWebRequestReachesTheDriverThroughThePool(t *testing.T) {
 	t.Parallel()
 
-	db := newDatabase(t, inbox.Postgres)
-	pool := open(t, "pgx", db.dsn)
-	ib := newInboxOn(t, pool, db)
+	onPostgres(t, func(t *testing.T, db database) {
+		pool := open(t, "pgx", db.dsn)
+		ib := newInboxOn(t, pool, db)
 
-	for target, want := range map[*sql.DB]bool{ib.DB(): false, pool: true} {
-		conn, err := target.Conn(t.Context())
-		check(t, err)
+		for target, want := range map[*sql.DB]bool{ib.DB(): false, pool: true} {
+			conn, err := target.Conn(t.Context())
+			check(t, err)
 
-		err = conn.Raw(func(driverConn any) error {
-			pgxConn, ok := driverConn.(*stdlib.Conn)
-			if !ok {
-				return errors.ErrUnsupported
+			err = conn.Raw(func(driverConn any) error {
+				pgxConn, ok := driverConn.(*stdlib.Conn)
+				if !ok {
+					return errors.ErrUnsupported
+				}
+
+				rows := pgx.CopyFromRows([][]any{{"4711", 995}})
+				_, err := pgxConn.Conn().CopyFrom(t.Context(), pgx.Identifier{"charges"}, []string{"order_id", "cents"}, rows)
+
+				return err
+			})
+			check(t, conn.Close())
+
+			if _, isPgx := target.Driver().(*stdlib.Driver); isPgx != want || (err == nil) != want {
+				t.Errorf("on the pool: %t; pgx's driver: %t; COPY: %v", want, isPgx, err)
 			}
-
-			rows := pgx.CopyFromRows([][]any{{"4711", 995}})
-			_, err := pgxConn.Conn().CopyFrom(t.Context(), pgx.Identifier{"charges"}, []string{"order_id", "cents"}, rows)
-
-			return err
-		})
-		check(t, conn.Close())
-
-		if _, isPgx := target.Driver().(*stdlib.Driver); isPgx != want || (err == nil) != want {
-			t.Errorf("on the pool: %t; pgx's driver: %t; COPY: %v", want, isPgx, err)
 		}
-	}
+	})
 }
