@@ -2,6 +2,7 @@
 package linker_test
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -24,6 +25,25 @@ func TestProgramsKeepNoMethodThatNobodyCalls(t *testing.T) {
 	}
 
 	require.Equal(t, "unused method is kept", strings.Contains(symbols, "NobodyCallsThis"), false)
+}
+
+// The README says "about 5 MB". If this test fails, measure again as docs/performance.md says.
+func TestTheLibraryAddsAboutFiveMegabytes(t *testing.T) {
+	t.Parallel()
+
+	dir := t.TempDir()
+	run(t, "go", "build", "-race=false", "-ldflags=-s -w", "-o", dir, "./before", "./after")
+
+	megabytes := func(name string) float64 {
+		info, err := os.Stat(filepath.Join(dir, name))
+		require.OK(t, err)
+
+		return float64(info.Size()) / 1e6
+	}
+
+	if added := megabytes("after") - megabytes("before"); added < 4 || added > 6 {
+		t.Errorf("the library adds %.1f MB to a stripped binary", added)
+	}
 }
 
 func run(t *testing.T, name string, args ...string) string {
