@@ -171,6 +171,7 @@ func (s *tracedShop) requireOnlyWorkIsTraced(t *testing.T) {
 	server := traceRequests(s.mux)
 
 	running.Run(t, s.router)
+	require.Equal(t, "spans of the start", len(s.exported.GetSpans()), 0)
 	require.Equal(t, "spans before the first event", s.idle(t, server), nil)
 
 	s.orders.DeliverIDs(t, "order-1")
