@@ -6,6 +6,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
 // keepLoud returns the error of a failed attempt. Watermill's router logs no error that matches context.Canceled, so
@@ -21,13 +22,21 @@ func (c *Call) keepLoud(err error) error {
 
 // noteOwnCancellation gets the error of [Call].Run. Under the middleware, Run also does the inbox's work after the
 // handler, such as writing to an outbox.
-func (m *Member) noteOwnCancellation(err error) {
-	c := m.Call
+func (c *Call) noteOwnCancellation(err error) {
 	if !c.InTx {
 		err = identity.Usable(c.handlerErr)
 	}
 
-	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !m.transaction.Session.MayHaveCaused(err)
+	mayComeFromSession := errors.Is(err, session.ErrEarlierStatement) || c.statementTimeout != nil
+	c.hasOwnCancellation = errors.Is(err, context.Canceled) && !mayComeFromSession
+}
+
+// noteStatementTimeout is called after a handler has failed. After a statement's timeout, later statements look
+// cancelled, and the handler may answer that with a bare cancellation, or with a nack and no error.
+func (m *Member) noteStatementTimeout() {
+	if timeout := m.transaction.Session.Timeout(); timeout != nil {
+		m.Call.statementTimeout = timeout
+	}
 }
 
 // isCancelled reports whether the call's context is cancelled, or its handler is being stopped. In a shutdown, a preset

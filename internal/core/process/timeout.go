@@ -52,13 +52,13 @@ func (txTimeoutError) Unwrap() error { return context.DeadlineExceeded }
 
 // explainHandlerError adds the transaction's timeout to a handler's error, which may only say that the connection is
 // closed, or that a context is cancelled. Without that timeout, a cancellation is the handler's own.
-func (m *Member) explainHandlerError(ctx context.Context, err error) error {
+func (c *Call) explainHandlerError(ctx context.Context, err error) error {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		<-ctx.Done() // the handler's context has a separate timer, which may have fired first
 	}
 
-	if ctx.Err() == nil || m.Call.Watchdog.Err() != nil {
-		m.noteOwnCancellation(err)
+	if ctx.Err() == nil || c.Watchdog.Err() != nil {
+		c.noteOwnCancellation(err)
 
 		return err
 	}

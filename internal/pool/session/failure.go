@@ -21,26 +21,33 @@ import (
 var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
 	"which aborted the transaction")
 
-// refusal is the error of a call that a pool would have served, but the handler's transaction is lost. It matches
-// context.Canceled, because many repositories repeat every other error, and no further try can succeed.
-type refusal string
-
-func (r refusal) Error() string { return string(r) }
-func (refusal) Unwrap() error   { return context.Canceled }
-
 // ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
 // It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
-var ErrMustRetry error = refusal("inbox: the handler's transaction cannot continue; return this error, " +
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
 	"and the inbox calls the handler again")
 
-// errEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
-// interrupted. That error also wraps the interrupted statement's error.
-var errEarlierStatement error = refusal("an earlier statement has failed")
+// errMustRetryInTx replaces ErrMustRetry in an inbox.InTx without the middleware. The inbox cannot end the context of
+// such code, so the error has to end its retry loop.
+var errMustRetryInTx = fmt.Errorf("%w: %w", ErrMustRetry, context.Canceled)
 
-// MayHaveCaused reports whether a handler's cancellation may come from a [refusal]. After a timeout, any cancellation
-// may, because a repository can replace a refusal with a bare context.Canceled.
-func (s *Session) MayHaveCaused(cancellation error) bool {
-	return errors.As(cancellation, new(refusal)) || errors.Is(s.knownFailure(), context.DeadlineExceeded)
+// ErrEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
+// interrupted. On a pool, only that statement would have failed. It matches context.Canceled even after a timeout,
+// because many repositories repeat every other error, and no further try can succeed.
+var ErrEarlierStatement error = earlierStatementError{}
+
+type earlierStatementError struct{}
+
+func (earlierStatementError) Error() string { return "an earlier statement has failed" }
+func (earlierStatementError) Unwrap() error { return context.Canceled }
+
+// Timeout returns the session's failure if a statement's deadline has caused it, and otherwise nil.
+func (s *Session) Timeout() error {
+	failure := s.knownFailure()
+	if errors.Is(failure, ErrEarlierStatement) && errors.Is(failure, context.DeadlineExceeded) {
+		return failure
+	}
+
+	return nil
 }
 
 // Check returns nil if the transaction can still be used and committed, and otherwise the reason.
@@ -121,11 +128,15 @@ func (s *Session) failAndRollBack(err error) error {
 // handlerError returns the error that a handler's calls get from a failed session, or nil.
 func (s *Session) handlerError() error {
 	err := s.check()
-	if !s.mustRetry {
-		return err
-	}
 
-	return ErrMustRetry
+	switch {
+	case !s.mustRetry:
+		return err
+	case s.interrupt.Load() == nil:
+		return errMustRetryInTx
+	default:
+		return ErrMustRetry
+	}
 }
 
 // SetInterrupt sets the function that ends the running handler's context when the session fails with [ErrMustRetry].

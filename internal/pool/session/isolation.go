@@ -88,9 +88,7 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 			s.handler.NoteSerializable()
 		}
 
-		s.failForRetry(&IsolationError{Needed: needed})
-
-		return ErrMustRetry
+		return s.refuseForRetry(&IsolationError{Needed: needed})
 	}
 
 	return nil

@@ -23,15 +23,15 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// retryLoop is a repository's loop, which does not look at its context. It reports if it has to give up.
-func retryLoop(t *testing.T, try func(isFirst bool) error) (err error) {
+// retryLoop is a repository's loop, which also ends with its context, as backoff's does. It reports if it has to give up.
+func retryLoop(ctx context.Context, t *testing.T, try func(isFirst bool) error) (err error) {
 	t.Helper()
 
 	const maxTries = 5
 
 	for i := range maxTries {
 		err = try(i == 0)
-		if err == nil || errors.Is(err, context.Canceled) {
+		if err == nil || errors.Is(err, context.Canceled) || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -63,6 +63,11 @@ func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 
 			return err
 		},
+		"and a nack in its place is loud": func(msg *message.Message, _ error) error {
+			msg.Nack()
+
+			return nil
+		},
 	} {
 		forEachSlowRead(t, name, func(t *testing.T, s *fixture.Service, read slowRead) {
 			// The transaction itself gives its driver's errors, and a timeout between two rows does not end it.
@@ -73,7 +78,12 @@ func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 			msg := delivery(read.name)
 
 			err := fixture.Handle(s.Inbox, msg, func(ctx context.Context) error {
-				return answer(msg, retryLoop(t, timeOutThen(ctx, read.run, read.run)))
+				err := retryLoop(ctx, t, timeOutThen(ctx, read.run, read.run))
+				if ctx.Err() != nil { // on MySQL, the inbox may first repeat the handler at another isolation level
+					return err
+				}
+
+				return answer(msg, err)
 			})
 			require.Equal(t, "the attempt has failed", err != nil, true)
 			requireNoCancellation(t, "the middleware's error", err)
@@ -87,7 +97,7 @@ func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 		defer shutDown()
 
 		require.ErrorIs(t, fixture.Handle(s.Inbox, message.NewMessageWithContext(ctx, "e1", nil), func(ctx context.Context) error {
-			return retryLoop(t, timeOutThen(ctx, slowQuery(s), func(ctx context.Context) error {
+			return retryLoop(ctx, t, timeOutThen(ctx, slowQuery(s), func(ctx context.Context) error {
 				shutDown()
 
 				return s.Write(ctx, "e1")
@@ -96,8 +106,8 @@ func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 	})
 }
 
-// The server's timeout is an ordinary error, which aborts the transaction. The inbox then repeats the handler with a
-// savepoint around each statement, in which the loop works as on a pool.
+// The server's timeout is an ordinary error, which aborts the transaction. The next try ends the handler's context, and the
+// inbox repeats the handler with a savepoint around each statement, so that the loop works as on a pool.
 func TestARetryLoopEndsAfterTheServersTimeout(t *testing.T) {
 	t.Parallel()
 
@@ -118,7 +128,7 @@ func TestARetryLoopEndsAfterTheServersTimeout(t *testing.T) {
 			exec := open(s.Inbox)
 
 			require.OK(t, s.Handle("e1", func(ctx context.Context) error {
-				return retryLoop(t, func(isFirst bool) error {
+				return retryLoop(ctx, t, func(isFirst bool) error {
 					if isFirst {
 						return exec(ctx, "SET LOCAL statement_timeout = 100; "+db.SlowQuery())
 					}
@@ -166,7 +176,7 @@ func TestAServiceWithARetryLoopFinishesItsEvent(t *testing.T) {
 			var hasTimedOut atomic.Bool
 
 			wire(t, s.Inbox, router, source, func(msg *message.Message) error {
-				return retryLoop(t, func(bool) error {
+				return retryLoop(msg.Context(), t, func(bool) error {
 					if hasTimedOut.Load() {
 						return s.Write(msg.Context(), msg.UUID)
 					}
@@ -188,4 +198,25 @@ func TestAServiceWithARetryLoopFinishesItsEvent(t *testing.T) {
 			require.ErrorNames(t, errors.New(lines[0]), "Handler returned error", "deadline exceeded")
 		})
 	}
+}
+
+// A handler refunds a charge unless its error is a cancellation.
+func TestAnAbortedTransactionIsNoCancellationOnPgxsPool(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "after a tolerated error", func(t *testing.T, db *testdb.DB) {
+		s := fixture.New(t, db, fixture.Consumer("billing"))
+		pool := pgxinbox.NewPool(s.Inbox, nil)
+
+		var seen []error
+
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error {
+			_, _ = pool.Exec(ctx, "SELECT 1 / 0")
+			seen = append(seen, errorOf(pool.Exec(ctx, "SELECT 1")))
+
+			return seen[len(seen)-1]
+		}))
+		require.ErrorNames(t, seen[0], "cannot continue")
+		requireNoCancellation(t, "the later statement's error", seen[0])
+	})
 }

@@ -60,6 +60,13 @@ func TestInterruptedCallsAndQueries(t *testing.T) {
 		problem: "9 failed retries, 2 calls, map[0:1]",
 		want:    "1 failed retries, 2 calls, map[0:1]",
 	}, {
+		name:    "an idempotency key beside a refund",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"A handler that returns the cancellation skips any refund, so give a charge an idempotency key."},
+		run:     refundAfterASlowRead,
+		problem: "2 charges, 0 refunds, map[0:1]",
+		want:    "1 charges, 0 refunds, map[0:1]",
+	}, {
 		name:    "an optional read under Subscriber",
 		page:    "docs/getting-started.md",
 		quotes:  []string{"The same lines work there, both before `InTx` and inside it."},
@@ -243,6 +250,34 @@ func retryAfterASlowRead(t *testing.T, s *shop) string {
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint(failedRetries.Load(), " failed retries, ", calls.Load(), " calls, ", s.db.Effects(t))
+}
+
+// refundAfterASlowRead charges, tolerates a timeout in its first attempt, and refunds if its write fails.
+func refundAfterASlowRead(t *testing.T, s *shop) string {
+	var (
+		payments provider
+		refunds  atomic.Int32
+	)
+
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if isFirst := payments.send(s.idempotencyKey(msg)) == 1; isFirst {
+			_ = testdb.UntilInterrupted(func() error { return s.readSlowly(msg.Context()) })
+		}
+
+		err := s.charge(msg)
+		if err != nil && !errors.Is(err, context.Canceled) {
+			refunds.Add(1)
+		}
+
+		return err
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	_, charges := payments.counts()
+
+	return fmt.Sprint(charges, " charges, ", refunds.Load(), " refunds, ", s.db.Effects(t))
 }
 
 func tolerateASlowReadUnderSubscriber(t *testing.T, s *shop) string {
