@@ -262,3 +262,21 @@ func TestASpanInTheRoutersContextLetsThePollsPassTheFilter(t *testing.T) {
 	require.OK(t, s.router.Close())
 	require.OK(t, require.Await(t, "the router's end", stopped))
 }
+
+//nolint:paralleltest // sets the global provider
+func TestAFirstEventWithoutATracingMiddleware(t *testing.T) {
+	s := newTracedShop(t, testdb.Default(), openTraced)
+	modes["Middleware"](t, s)
+	running.Run(t, s.router)
+	s.orders.DeliverIDs(t, "order-1")
+
+	isOnUpkeep := func(a attribute.KeyValue) bool { return strings.Contains(a.Value.AsString(), "inbox_upkeep") }
+
+	require.Eventually(t, "the spans of the handler's settings", func() bool {
+		return slices.ContainsFunc(s.exported.GetSpans(), func(span tracetest.SpanStub) bool { return slices.ContainsFunc(span.Attributes, isOnUpkeep) })
+	})
+
+	for _, span := range s.exported.GetSpans() {
+		require.Equal(t, span.Name+" has a parent", span.Parent.IsValid(), false)
+	}
+}

@@ -23,7 +23,7 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 	follow(t, []remedy{{
 		name:    "Throttle for a rate limit",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Add Watermill's `Throttle` to the handler, and divide the provider's rate among your instances"},
+		quotes:  []string{"also add Watermill's `Throttle`, and divide the provider's rate among your instances"},
 		run:     mailUnderARateLimit,
 		problem: "refusals: true",
 		want:    "refusals: false",

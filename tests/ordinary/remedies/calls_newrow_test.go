@@ -22,14 +22,14 @@ func TestANewRowsIDInACall(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "from a handler under the middleware",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Send a new row's id from a second handler."},
+		quotes:  []string{"Send an INSERT's id from a second handler."},
 		run:     invoiceLink{}.run,
 		problem: "1 mails, the link works: false",
 		want:    "1 mails, the link works: true",
 	}, {
 		name:    "from a slow handler",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"Publish an event with that id beside the INSERT, and make the call from a second handler."},
+		quotes:  []string{"Publish it in an event, and call from a second handler."},
 		run:     invoiceLink{isSlow: true}.run,
 		problem: "1 mails, the link works: false",
 		want:    "1 mails, the link works: true",

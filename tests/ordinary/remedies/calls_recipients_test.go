@@ -27,7 +27,7 @@ func TestManyRecipients(t *testing.T) {
 		name: "a message for each recipient",
 		page: "docs/store-then-process.md",
 		quotes: []string{
-			"publish one message for each recipient", "For an invalid address, return `inbox.Reject(ctx, err)`",
+			"give `ib.Publisher` one message for each recipient", "return `inbox.Reject(ctx, err)` for an invalid address",
 			"so give each call its own message",
 		},
 		run:     mailACampaign,
@@ -42,6 +42,20 @@ func TestManyRecipients(t *testing.T) {
 		run:     stopBehindAThrottle,
 		problem: "the stop has waited for 16 messages",
 		want:    "the stop has waited for 2 messages",
+	}, {
+		name:    "a handler of their own for urgent mails",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"Urgent mails need their own topic and handler"},
+		run:     mailUrgentlyDuringACampaign,
+		problem: "the urgent mail has waited: true",
+		want:    "the urgent mail has waited: false",
+	}, {
+		name:    "the old name for the first handler",
+		page:    "docs/upgrading.md",
+		quotes:  []string{"The first handler must keep the old handler's name and queue"},
+		run:     upgradeToASplitCampaign,
+		problem: "18 new messages",
+		want:    "0 new messages",
 	}})
 }
 
@@ -98,7 +112,7 @@ func (c *campaign) start(s *shop) (campaigns running.Broker, stop func()) {
 
 	s.openForSlowHandler()
 	s.addSlowHandler(func(msg *message.Message) error { return c.mail(msg.Context(), "mail", msg.Payload) }).
-		AddMiddleware(middleware.NewThrottle(campaignRate, time.Second).Middleware)
+		AddMiddleware(middleware.NewThrottle(campaignRate*9/10, time.Second).Middleware)
 	s.router.AddConsumerHandler("campaigns", "campaigns", campaigns, func(msg *message.Message) error {
 		return errors.Join(splitCampaign(msg.Context(), s.events, c.recipients), s.failOnce(msg))
 	})
@@ -200,4 +214,75 @@ func stopBehindAThrottle(t *testing.T, s *shop) string {
 	stop()
 
 	return fmt.Sprint("the stop has waited for ", passed.Load(), " messages")
+}
+
+// mailUrgentlyDuringACampaign has a campaign whose mails take all of the mailer's places until the test ends.
+func mailUrgentlyDuringACampaign(t *testing.T, s *shop) string {
+	const places = 2
+
+	var sending atomic.Int32
+
+	sent, campaignEnds := make(chan struct{}), make(chan struct{})
+	defer close(campaignEnds)
+
+	send := func(msg *message.Message) error {
+		if msg.UUID == "urgent" {
+			close(sent)
+		} else {
+			sending.Add(1)
+			<-campaignEnds
+		}
+
+		return nil
+	}
+
+	s.openForSlowHandler()
+	s.addSlowHandler(send, inbox.WithConcurrency(places))
+
+	urgent, limit := s.source, hangs
+	if s.follows {
+		urgent, limit = running.NewBroker(), require.Patience
+		stored, err := s.ib.Subscriber("urgent", urgent)
+		require.OK(t, err)
+		s.router.AddConsumerHandler("urgent", "urgent", stored, send)
+	}
+
+	s.run()
+	s.deliver(newOrder(0), newOrder(1))
+	require.Eventually(t, "the campaign", func() bool { return sending.Load() == places })
+	urgent.DeliverIDs(t, "urgent")
+
+	select {
+	case <-sent:
+		return "the urgent mail has waited: false"
+	case <-time.After(limit):
+		return "the urgent mail has waited: true"
+	}
+}
+
+// upgradeToASplitCampaign delivers a finished campaign again, as a new consumer of its topic would get it.
+func upgradeToASplitCampaign(t *testing.T, s *shop) string {
+	finished := newOrder(0)
+
+	old := newShop(t, s.db, true)
+	old.openForSlowHandler()
+	old.addSlowHandler(func(*message.Message) error { return nil })
+	stop := old.run()
+	old.deliver(finished)
+	old.db.AwaitEmptyQueue(t)
+	stop()
+
+	name := "campaigns"
+	if s.follows {
+		name = "billing"
+	}
+
+	s.openForSlowHandler()
+	s.router.AddConsumerHandler(name, "orders", s.source, func(msg *message.Message) error {
+		return splitCampaign(msg.Context(), s.events, newCampaign().recipients)
+	})
+	s.run()
+	s.deliver(finished)
+
+	return fmt.Sprint(s.broker.distinct("mails"), " new messages")
 }

@@ -26,6 +26,12 @@ func TestIgnoredEvents(t *testing.T) {
 		problem: "map[0:1 audit:1], 5 records",
 		want:    "map[0:1 audit:1], 2 records",
 	}, {
+		name:   "a filter that passes a tombstone",
+		page:   "docs/brokers.md",
+		quotes: []string{"so let a filter for ignored events pass it"},
+		run:    filterBesideATombstone,
+		want:   "map[delete:1], 1 records",
+	}, {
 		name:    "a filter for a CQRS handler",
 		page:    "docs/recipes.md",
 		quotes:  []string{"derive the types from the handlers", "unless you skip them"},
@@ -65,7 +71,11 @@ func TestIgnoredEvents(t *testing.T) {
 	}})
 }
 
-func isNoOrder(msg *message.Message) bool { return msg.Metadata.Get("name") != "OrderPlaced" }
+func isNoOrder(msg *message.Message) bool {
+	isTombstone := len(msg.Payload) == 0
+
+	return !isTombstone && msg.Metadata.Get("name") != "OrderPlaced"
+}
 
 func newEventOfType(name string) *message.Message {
 	msg := newOrder(0)
@@ -113,6 +123,15 @@ func filterBesideASecondHandler(t *testing.T, s *shop) string {
 	audited.Deliver(t, newEventOfType("ParcelSent"))
 
 	return s.deliverAmongOthers(newOrder(0))
+}
+
+func filterBesideATombstone(_ *testing.T, s *shop) string {
+	s.open()
+	s.addFilter(isNoOrder)
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error { return s.write(msg.Context(), "delete") })
+	s.run()
+
+	return s.deliverAmongOthers(message.NewMessage("orders/0/7", nil))
 }
 
 // The payload of newOrder is a number.

@@ -2,9 +2,11 @@ package remedies_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -21,6 +23,13 @@ func TestALoopThatAckedEveryError(t *testing.T) {
 		run:     ackEveryError,
 		problem: "[nacked nacked nacked], 0 poisoned",
 		want:    "[acked acked acked], 3 poisoned",
+	}, {
+		name:    "and Retry behind that queue",
+		page:    "docs/recipes.md",
+		quotes:  []string{"Without `Retry`, **every first failure is poisoned**."},
+		run:     failOnceInALoop,
+		problem: "0 effects, 0 repeated, 1 poisoned",
+		want:    "1 effects, 0 repeated, 0 poisoned",
 	}})
 }
 
@@ -30,7 +39,7 @@ func ackEveryError(t *testing.T, s *shop) string {
 	s.openOrdinary(inbox.WithTxTimeout(slowCall / 2))
 
 	if s.follows {
-		s.middlewares[0] = inbox.FailuresOnly(s.poisonQueue)
+		s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), middleware.Retry{MaxRetries: 1}.Middleware, s.ib.Middleware}
 	}
 
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
@@ -51,4 +60,18 @@ func ackEveryError(t *testing.T, s *shop) string {
 	require.Equal(t, "warnings that fit both answers", len(s.log.Warnings("does not handle messages that have no event id")), 1)
 
 	return fmt.Sprint(answers, ", ", len(s.broker.messages("poison")), " poisoned")
+}
+
+func failOnceInALoop(_ *testing.T, s *shop) string {
+	s.openOrdinary()
+	s.middlewares[0] = inbox.FailuresOnly(s.poisonQueue)
+
+	if s.follows {
+		s.middlewares = slices.Insert(s.middlewares, 1, s.retry)
+	}
+
+	s.start(s.charge) // fails the first attempt
+	s.deliver(newOrder(0))
+
+	return s.summary()
 }

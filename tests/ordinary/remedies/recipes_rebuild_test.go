@@ -40,7 +40,7 @@ func TestRebuildingAReadModel(t *testing.T) {
 	}, {
 		name:    "under Subscriber",
 		page:    "docs/recipes.md",
-		quotes:  []string{"Use that name everywhere, as in `ib.Subscriber`", "Leave `WithRefuseOlderThan` out until the handler has caught up."},
+		quotes:  []string{"also in `ib.Subscriber`", "leave `WithRefuseOlderThan` out until it has caught up."},
 		run:     rebuild{add: addStoredView, isStored: true, mistake: refusingOldEvents}.run,
 		problem: "0 rows, 0 stranded, view is retired",
 		want:    rebuilt,
@@ -191,7 +191,7 @@ func (r rebuild) replay(t *testing.T, s *shop, topic []*message.Message) {
 
 		findings, err := s.ib.Check(t.Context())
 		require.OK(t, err)
-		require.ErrorNames(t, fmt.Errorf("findings: %+v", findings), "unless it is to rebuild a read model")
+		require.ErrorNames(t, fmt.Errorf("findings: %+v", findings), "identity", "unless it is to rebuild a read model")
 	}
 }
 
