@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20270103132155-b0ca044ed3e4
+	github.com/watermill-inbox/inbox v0.0.0-20270103173015-736f81bb572a
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.46.1
 )

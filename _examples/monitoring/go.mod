@@ -7,8 +7,8 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.316.0
-	github.com/watermill-inbox/inbox v0.0.0-20270103132155-b0ca044ed3e4
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20270103132155-b0ca044ed3e4
+	github.com/watermill-inbox/inbox v0.0.0-20270103173015-736f81bb572a
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20270103173015-736f81bb572a
 )
 
 require github.com/sony/gobreaker v1.0.0 // indirect
