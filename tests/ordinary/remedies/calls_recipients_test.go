@@ -13,7 +13,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -140,10 +139,7 @@ func (c *campaign) mailThroughADeployment(t *testing.T, s *shop) {
 	sent := newOrder(0)
 
 	for range 3 {
-		msg := sent.Copy()
-		campaigns <- msg
-
-		require.Eventually(t, "an answer", routed.AnswerOf(msg).IsGiven)
+		s.deliverOnceFrom(campaigns, sent)
 	}
 
 	mails := s.broker.messages("mails")

@@ -246,8 +246,13 @@ func (s *shop) deliver(messages ...*message.Message) {
 
 // deliverOnce sends a copy of the message, and returns "acked" or "nacked".
 func (s *shop) deliverOnce(msg *message.Message) string {
+	return s.deliverOnceFrom(s.source, msg)
+}
+
+// deliverOnceFrom is deliverOnce for another handler's source.
+func (s *shop) deliverOnceFrom(source running.Broker, msg *message.Message) string {
 	sent := msg.Copy()
-	s.source <- sent
+	source <- sent
 
 	select {
 	case <-sent.Acked():
