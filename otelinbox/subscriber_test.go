@@ -2,6 +2,7 @@ package otelinbox_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -40,4 +41,43 @@ func TestAMessageThatNobodyReceivesIsNackedWhenItIsGivenUp(t *testing.T) {
 
 	giveUp()
 	<-msg.Nacked()
+}
+
+// initializing is a subscriber that has something to initialize.
+type initializing struct {
+	delivering
+
+	initialize func(topic string) error
+}
+
+func (s initializing) SubscribeInitialize(topic string) error { return s.initialize(topic) }
+
+func TestATracedSubscriberIsInitializedLikeTheWrappedSubscriber(t *testing.T) {
+	t.Parallel()
+
+	telemetry, err := otelinbox.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	initialize := func(sub message.Subscriber) error {
+		return telemetry.Subscriber(sub).(message.SubscribeInitializer).SubscribeInitialize("orders")
+	}
+
+	var got string
+
+	refused := errors.New("the queue cannot be declared")
+	err = initialize(initializing{initialize: func(topic string) error {
+		got = topic
+
+		return refused
+	}})
+
+	if got != "orders" || !errors.Is(err, refused) {
+		t.Errorf("initialized %q with the result %v, want orders and the subscriber's error", got, err)
+	}
+
+	if err := initialize(make(delivering)); err != nil {
+		t.Errorf("a subscriber that needs no initialization: %v", err)
+	}
 }

@@ -200,3 +200,13 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 		})
 	}
 }
+
+func TestClosingRepliesClosesTheirPublisher(t *testing.T) {
+	t.Parallel()
+
+	pubsub := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	replies := &cqrsinbox.Replies{Publisher: pubsub}
+
+	require.OK(t, replies.Close())
+	require.ErrorNames(t, pubsub.Publish("replies", message.NewMessage("1", nil)), "closed")
+}
