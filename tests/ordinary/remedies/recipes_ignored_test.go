@@ -211,6 +211,7 @@ func (s *shop) deliverWithAFilterIfCareless() string {
 	}
 
 	stop := s.run()
+	s.deliver(newEventOfType("ParcelSent")) // before the order, because no-transaction cannot follow the handler's first transaction
 	result := s.deliverAmongOthers(newOrder(0))
 	stop()
 
