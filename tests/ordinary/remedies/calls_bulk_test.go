@@ -50,13 +50,20 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 	}})
 }
 
-// rateLimit allows a burst of calls, and then a number for each second since the first call.
+// rateLimit allows a burst of calls, and then a number for each second since start or the first call.
 type rateLimit struct {
 	burst, perSecond float64
 
 	mu       sync.Mutex
 	first    time.Time
 	accepted float64
+}
+
+func (l *rateLimit) start() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.first = time.Now()
 }
 
 func (l *rateLimit) allows() bool {

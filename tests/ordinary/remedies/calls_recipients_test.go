@@ -142,6 +142,11 @@ func (c *campaign) mailThroughADeployment(t *testing.T, s *shop) {
 		s.deliverOnceFrom(campaigns, sent)
 	}
 
+	require.Eventually(t, "the mails", func() bool { return s.broker.distinct("mails") >= len(c.recipients) })
+
+	// A stall behind Throttle delays the first call, and would look like a burst to a limit that starts with that call.
+	c.limit.start()
+
 	mails := s.broker.messages("mails")
 	s.deliver(mails[:len(mails)/2]...)
 	stop()
