@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/go-chi/chi"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -86,27 +84,11 @@ func repairAWebhook(t *testing.T, s *shop) string {
 	require.Equal(t, "dead letters after the resend", len(dead), 1)
 
 	if s.follows {
-		s.requeueByCommand(dead[0].Key)
+		s.command(succeeds, "requeue", dead[0].Key.String())
 		s.db.AwaitEffects(t, "push")
 	}
 
 	return fmt.Sprint(s.db.Effects(t))
-}
-
-func (s *shop) requeueByCommand(key inbox.Key) {
-	s.t.Helper()
-
-	dsn := s.db.DSN
-	if s.db.Engine == testdb.SQLite {
-		dsn = "sqlite:" + dsn
-	}
-
-	var output strings.Builder
-
-	args, noVariables := []string{"requeue", key.String(), "--dsn", dsn, "--table", s.db.Inbox()}, func(string) string { return "" }
-	if code := cli.Run(s.t.Context(), args, noVariables, strings.NewReader(""), &output, &output); code != 0 {
-		s.t.Fatalf("exit code %d: %s", code, &output)
-	}
 }
 
 // countRollbacksOfProbes reads the counter that PostgreSQL's monitors read.
