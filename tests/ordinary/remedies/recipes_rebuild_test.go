@@ -3,9 +3,9 @@ package remedies_test
 import (
 	"bytes"
 	"database/sql"
+	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -115,6 +115,12 @@ func (r rebuild) runTheOldHandler(t *testing.T, old *shop, topic []*message.Mess
 
 		return isRecorded && len(old.db.Effects(t))+failed == orders
 	})
+	require.Eventually(t, "a heartbeat names the old handler", func() bool { // inbox mark refuses an unknown consumer
+		health, err := old.ib.Health(t.Context(), 0)
+		require.OK(t, err)
+
+		return slices.ContainsFunc(health.Consumers, func(c inbox.ConsumerHealth) bool { return c.Consumer == "view" })
+	})
 	old.command(foundNothing, "unpublished")
 	stop()
 }
@@ -152,7 +158,7 @@ func (r rebuild) run(t *testing.T, s *shop) string {
 	}
 
 	state := "not retired"
-	if strings.Contains(s.command(succeeds, "status"), "retired") {
+	if s.isRetired("view") {
 		state = "retired"
 	}
 
@@ -193,6 +199,19 @@ func (r rebuild) replay(t *testing.T, s *shop, topic []*message.Message) {
 		require.OK(t, err)
 		require.ErrorNames(t, fmt.Errorf("findings: %+v", findings), "identity", "unless it is to rebuild a read model")
 	}
+}
+
+// isRetired reads the JSON of inbox status, because its text also has the word "retired" in a hint about a consumer that is down.
+func (s *shop) isRetired(consumer string) bool {
+	s.t.Helper()
+
+	type health struct{ Consumer, State string }
+
+	var status struct{ Health []health }
+
+	require.OK(s.t, json.Unmarshal([]byte(s.command(succeeds, "status", "--json")), &status))
+
+	return slices.Contains(status.Health, health{consumer, string(inbox.HealthRetired)})
 }
 
 // Exit codes of the inbox command.
