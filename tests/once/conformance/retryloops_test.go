@@ -55,6 +55,25 @@ func timeOutThen(ctx context.Context, slow, later func(context.Context) error) f
 func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 	t.Parallel()
 
+	// loopThenAnswer returns the middleware's error. It returns false for a read whose timeout ends no loop: the transaction
+	// itself gives its driver's errors, and a timeout between two rows does not end it.
+	loopThenAnswer := func(t *testing.T, s *fixture.Service, read slowRead, answer func(*message.Message, error) error) (ran bool, err error) {
+		if read.onDriver || read.name == "rows.Next" {
+			return false, nil
+		}
+
+		msg := delivery(read.name)
+
+		return true, fixture.Handle(s.Inbox, msg, func(ctx context.Context) error {
+			err := retryLoop(ctx, t, timeOutThen(ctx, read.run, read.run))
+			if ctx.Err() != nil { // on MySQL, the inbox may first repeat the handler at another isolation level
+				return err
+			}
+
+			return answer(msg, err)
+		})
+	}
+
 	for name, answer := range map[string]func(msg *message.Message, err error) error{
 		"and its error is loud":                        func(_ *message.Message, err error) error { return err },
 		"and a bare cancellation in its place is loud": func(*message.Message, error) error { return context.Canceled },
@@ -63,32 +82,31 @@ func TestARetryLoopEndsAfterATimeout(t *testing.T) {
 
 			return err
 		},
-		"and a nack in its place is loud": func(msg *message.Message, _ error) error {
+	} {
+		forEachSlowRead(t, name, func(t *testing.T, s *fixture.Service, read slowRead) {
+			if ran, err := loopThenAnswer(t, s, read, answer); ran {
+				require.Equal(t, "the attempt has failed", err != nil, true)
+				requireNoCancellation(t, "the middleware's error", err)
+			}
+		})
+	}
+
+	forEachSlowRead(t, "and a nack in its place is loud", func(t *testing.T, s *fixture.Service, read slowRead) {
+		const line = "nacked its message after a statement's timeout"
+
+		before := s.Log.Count(line)
+
+		ran, err := loopThenAnswer(t, s, read, func(msg *message.Message, _ error) error {
 			msg.Nack()
 
 			return nil
-		},
-	} {
-		forEachSlowRead(t, name, func(t *testing.T, s *fixture.Service, read slowRead) {
-			// The transaction itself gives its driver's errors, and a timeout between two rows does not end it.
-			if read.onDriver || read.name == "rows.Next" {
-				return
-			}
-
-			msg := delivery(read.name)
-
-			err := fixture.Handle(s.Inbox, msg, func(ctx context.Context) error {
-				err := retryLoop(ctx, t, timeOutThen(ctx, read.run, read.run))
-				if ctx.Err() != nil { // on MySQL, the inbox may first repeat the handler at another isolation level
-					return err
-				}
-
-				return answer(msg, err)
-			})
-			require.Equal(t, "the attempt has failed", err != nil, true)
-			requireNoCancellation(t, "the middleware's error", err)
 		})
-	}
+		if ran {
+			require.OK(t, err)
+			require.Equal(t, "new log lines", s.Log.Count(line)-before, 1)
+			require.Equal(t, "recorded events", s.Count(t, "inbox"), 0)
+		}
+	})
 
 	testdb.ForEach(t, testdb.ExceptPgdriver(testdb.All...), "and a shutdown stays quiet", func(t *testing.T, db *testdb.DB) {
 		s := fixture.New(t, db, fixture.Consumer("billing"))
