@@ -3,6 +3,7 @@ package pgx_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -268,6 +269,59 @@ func TestCloseCallsTheCallbacksOfUnreadResultsUntilOneFails(t *testing.T) {
 		require.ErrorIs(t, results.Close(), errIncomplete)
 		require.Equal(t, "callbacks", called, []string{"unread", "failing"})
 	})
+}
+
+func TestCloseReturnsTheErrorOfAFailedScanAsPgxDoes(t *testing.T) {
+	t.Parallel()
+
+	for mode, isReturned := range map[pgx.QueryExecMode]bool{
+		pgx.QueryExecModeCacheStatement: true, pgx.QueryExecModeCacheDescribe: true, pgx.QueryExecModeDescribeExec: true,
+		pgx.QueryExecModeExec: false, pgx.QueryExecModeSimpleProtocol: false,
+	} {
+		check := func(ctx context.Context, t *testing.T, db sender) {
+			var (
+				batch    pgx.Batch
+				isCalled bool
+			)
+
+			batch.Queue("SELECT 1 WHERE false")
+			batch.Queue("SELECT 'no number'::text")
+			batch.Queue("SELECT 1").Exec(func(pgconn.CommandTag) error {
+				isCalled = true
+
+				return nil
+			})
+
+			results := db.SendBatch(ctx, &batch)
+			defer release(results)
+
+			require.ErrorIs(t, results.QueryRow().Scan(new(int)), pgx.ErrNoRows)
+
+			err := results.QueryRow().Scan(new(int))
+			require.ErrorNames(t, err, "scan")
+
+			if !isReturned {
+				err = nil
+			}
+
+			require.Equal(t, "the error of Close", fmt.Sprint(results.Close()), fmt.Sprint(err))
+			require.Equal(t, "the later callback is called", isCalled, !isReturned)
+		}
+
+		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
+
+			s := newConfiguredService(t, func(config *pgxpool.Config) { config.ConnConfig.DefaultQueryExecMode = mode })
+			pool := pgxinbox.NewPool(s.Inbox, s.pool)
+
+			check(t.Context(), t, s.pool)
+			require.OK(t, s.Handle("e1", func(ctx context.Context) error {
+				check(ctx, t, pool)
+
+				return nil
+			}))
+		})
+	}
 }
 
 func TestValuesDecodesEachColumn(t *testing.T) {
