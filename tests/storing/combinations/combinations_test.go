@@ -50,6 +50,8 @@ var wirings = []wiring{
 	wire(viaAddHandler, storeOnFailure, publishing, outputs, timeout, repository, droppedContext),
 	wire(viaMiddleware, ordinary, plugin, publishing, repository, broadcast, heartbeat),
 	wire(viaMiddleware, ordinary, plugin, outputs, batching, oneConnection, droppedContext),
+	wire(viaMiddleware, ordinary, plugin, outputs, emptyTopic),
+	wire(viaAddHandler, storeOnFailure, outputs, emptyTopic),
 }
 
 func TestHistories(t *testing.T) {

@@ -96,7 +96,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
-	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext,
+	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -123,6 +123,8 @@ var (
 	keptCollisions = &feature{name: "kept collisions", subscriberOption: inbox.WithCollisionDeadLetters()}
 	// outputs makes the handler return a message.
 	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
+	// emptyTopic leaves the topic of the returned messages to the publisher. The model ignores this feature.
+	emptyTopic = &feature{name: "empty publish topic", fits: func(w wiring) bool { return w.has(outputs) }}
 	// publishing makes the handler send a message through Inbox.Publisher with each write.
 	publishing = &feature{name: "Publisher"}
 	// poisonTopic publishes each dead letter to a handler behind another inbox.

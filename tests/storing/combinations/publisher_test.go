@@ -60,7 +60,7 @@ func (s *service) routerPublisher() message.Publisher {
 
 func (o *observation) countCopy(topic string) {
 	switch topic {
-	case returnedTopic:
+	case returnedTopic, "":
 		o.Returned++
 	case sentTopic:
 		o.Sent++

@@ -189,7 +189,12 @@ func (s *service) startHandler(t *testing.T) {
 	var handler *message.Handler
 
 	if s.has(outputs) {
-		handler = s.router.AddHandler(consumer, topic, sub, returnedTopic, s.routerPublisher(), h)
+		publishTopic := returnedTopic
+		if s.has(emptyTopic) {
+			publishTopic = ""
+		}
+
+		handler = s.router.AddHandler(consumer, topic, sub, publishTopic, s.routerPublisher(), h)
 	} else {
 		handler = s.router.AddConsumerHandler(consumer, topic, sub, fixture.WithoutOutputs(h))
 	}

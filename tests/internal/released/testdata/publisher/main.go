@@ -4,6 +4,7 @@
 //	check      answers "ok" if Ready passes and the command line would accept the tables
 //	run        starts Inbox.Run, and answers "ok"
 //	processes  answers with the state and the consumers of each process
+//	sent       answers with the UUIDs that have gone out since the last delivery began
 //	send ID    delivers an event to a handler that publishes "old invoice of ID", and answers with the UUIDs that have gone out
 //	fail ID    the same while the broker is down
 //	return ID  delivers an event to a handler that returns "old receipt of ID", and answers with the returned UUIDs
@@ -83,6 +84,8 @@ func (s *service) run(ctx context.Context, command, id string) (string, error) {
 		go func() { log.Fatal(s.ib.Run(ctx)) }()
 
 		return "ok", nil
+	case "sent":
+		return strings.Join(s.sent.IDs(), ", "), nil
 	case "processes":
 		return s.describeProcesses(ctx)
 	case "check":
