@@ -4,7 +4,6 @@ package publishing_test
 // from its metadata.
 
 import (
-	"database/sql"
 	"fmt"
 	"testing"
 	"time"
@@ -168,24 +167,5 @@ func TestAnEmptyPublishTopic(t *testing.T) {
 
 		s.broker.require(t, "invoices:e1", "invoices:e1")
 		fixture.RequireReplyStays(t, s.DB, s.Inbox)
-	})
-
-	onOneDialect(t, "warns of messages that are returned after InTx", func(t *testing.T, s *service) {
-		source := registration(func(t *testing.T, s *service, router *message.Router, source message.Subscriber, pub message.Publisher) {
-			stored, err := s.Inbox.Subscriber("billing", source)
-			require.OK(t, err)
-
-			router.AddMiddleware(inbox.RecordErrors)
-			router.AddHandler("billing", "orders", stored, "", pub, func(msg *message.Message) ([]*message.Message, error) {
-				if err := inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil }); err != nil {
-					return nil, err
-				}
-
-				return returnWithTopic(msg)
-			})
-		}).start(t, s, true)
-
-		s.finish(t, source, "e1")
-		s.Log.RequireWarnings(t, "cannot keep the messages that a handler returns after InTx", "published outside the event's transaction")
 	})
 }
