@@ -22,9 +22,16 @@ import (
 func start(t *testing.T) string {
 	t.Helper()
 
+	return startProgram(t, filepath.Join("..", "..", "_examples", "console"))
+}
+
+// startProgram is start for the program in a folder.
+func startProgram(t *testing.T, folder string) string {
+	t.Helper()
+
 	program := filepath.Join(t.TempDir(), "console")
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, ".")
-	build.Dir = filepath.Join("..", "..", "_examples", "console")
+	build.Dir = folder
 
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

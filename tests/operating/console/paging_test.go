@@ -51,6 +51,33 @@ func follow(t *testing.T, handler http.Handler, page, prefix string) string {
 	return get(handler, links[0])
 }
 
+// formOf returns the hidden fields of a page's first form with this action.
+func formOf(page, action string) url.Values {
+	_, form, _ := strings.Cut(page, `action="`+action+`">`)
+	form, _, _ = strings.Cut(form, "</form>")
+
+	fields := url.Values{}
+	for _, name := range findAll(form, `type="hidden" name="(\w+)"`) {
+		fields[name] = findAll(form, `name="`+name+`" value="([^"]+)"`)
+	}
+
+	return fields
+}
+
+// submit sends a form, and returns the URL of the next page, which has the number of changed events.
+func submit(t *testing.T, handler http.Handler, action string, fields url.Values) string {
+	t.Helper()
+
+	request := httptest.NewRequest(http.MethodPost, "/"+action, strings.NewReader(fields.Encode()))
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, request)
+	require.Equal(t, "status", response.Code, http.StatusSeeOther)
+
+	return response.Header().Get("Location")
+}
+
 const (
 	olderPage  = "dead?before="
 	groupSizes = `<p class="count">([^<]+)`
@@ -90,20 +117,7 @@ func TestAButtonOnTheSecondPageLeavesTheDeadLettersOfTheFirst(t *testing.T) {
 	db.Exec(t, `UPDATE `+db.Table("inbox_payloads")+` SET last_error = 'timeout'`) // one group on both pages
 
 	second := follow(t, handler, get(handler, "dead"), olderPage)
-	_, form, _ := strings.Cut(second, `action="discard">`)
-	form, _, _ = strings.Cut(form, "</form>")
-
-	fields := url.Values{}
-	for _, name := range findAll(form, `type="hidden" name="(\w+)"`) {
-		fields[name] = findAll(form, `name="`+name+`" value="([^"]+)"`)
-	}
-
-	request := httptest.NewRequest(http.MethodPost, "/discard", strings.NewReader(fields.Encode()))
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-
-	response := httptest.NewRecorder()
-	handler.ServeHTTP(response, request)
-	require.Equal(t, "status", response.Code, http.StatusSeeOther)
+	submit(t, handler, "discard", formOf(second, "discard"))
 
 	left := get(handler, "dead")
 	require.Equal(t, "total", findAll(left, `([\d,]+) in total`), []string{"1,000"})
