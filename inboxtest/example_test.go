@@ -37,7 +37,7 @@ func ship(msg *message.Message) ([]*message.Message, error) {
 
 // One line tests a handler against everything that brokers and databases do.
 func ExampleRequireOnce() {
-	env := inboxtest.New(t)
+	env := inboxtest.New(t, inbox.WithLogger(inboxtest.StrictLogger(t)))
 	env.Exec(t, `CREATE TABLE IF NOT EXISTS shipments (order_id TEXT)`)
 
 	msg := message.NewMessage(watermill.NewULID(), []byte("order-1"))

@@ -163,3 +163,42 @@ func twice(*inboxtest.Env) message.HandlerFunc {
 		return nil, errors.Join(charge(msg), charge(msg))
 	}
 }
+
+func acksFirst(*inboxtest.Env) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		msg.Ack()
+
+		return nil, charge(msg)
+	}
+}
+
+func acksLast(*inboxtest.Env) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if err := charge(msg); err != nil {
+			return nil, err
+		}
+
+		msg.Ack()
+
+		return nil, nil
+	}
+}
+
+func defersAck(*inboxtest.Env) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		defer msg.Ack()
+
+		return nil, charge(msg)
+	}
+}
+
+func acksFailure(*inboxtest.Env) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		err := charge(msg)
+		if err != nil {
+			msg.Ack()
+		}
+
+		return nil, err
+	}
+}
