@@ -45,7 +45,9 @@ func TestANackAfterAQuerysTimeout(t *testing.T) {
 	alone := func(message.HandlerMiddleware) middlewares { return nil }
 	ordinary := func(message.HandlerMiddleware) middlewares { return middlewares{inbox.FailuresOnly(nil)} }
 	plainQueue := func(queue message.HandlerMiddleware) middlewares { return middlewares{queue} }
-	readme := func(queue message.HandlerMiddleware) middlewares { return middlewares{inbox.FailuresOnly(queue), retry} }
+	readme := func(queue message.HandlerMiddleware) middlewares {
+		return middlewares{inbox.FailuresOnly(queue), retry}
+	}
 
 	for name, c := range map[string]struct {
 		nacking

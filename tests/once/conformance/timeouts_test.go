@@ -119,7 +119,7 @@ func TestTxTimeout(t *testing.T) {
 
 		_, err = deliver(ib, newWorker(db).handle, delivery("e1"))
 		require.OK(t, other.Close())
-		require.ErrorNames(t, err, "WithTxTimeout", 
+		require.ErrorNames(t, err, "WithTxTimeout",
 			"all connections of the pool are in use, perhaps by handlers that do not use their transaction (the pool has 1): ")
 	})
 

@@ -20,6 +20,7 @@ func BenchmarkABulkCommand(b *testing.B) {
 					b.StopTimer()
 
 					c := withLetters(b, letters).command(command, "--all", "--yes")
+					c.Env = append(c.Env, "GOGC=100") // Go's default, which the Makefile raises
 
 					b.StartTimer()
 					require.OK(b, c.Run())
