@@ -52,7 +52,7 @@ func whyKept(p inbox.Partition, retention time.Duration) string {
 	case p.Unprocessed:
 		return "has unprocessed events or dead letters"
 	case retention > 0 && time.Since(p.To) > retention && time.Since(p.NewestProcessed) > retention:
-		return "expired; the next run drops it"
+		return "expired; the next run drops it, unless it has an unpublished message"
 	case retention > 0 && p.NewestProcessed.After(p.To):
 		return "expires " + until(p.NewestProcessed.Add(retention))
 	case retention > 0:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -59,6 +60,16 @@ func TestTheConsole(t *testing.T) {
 		requireStatus("has unprocessed events or dead letters", false)
 
 		db.Exec(t, "DELETE FROM "+db.Table("inbox")+" WHERE event_id = $1", events[0])
-		requireStatus("expired; the next run drops it", true)
+
+		const expired = "expired; the next run drops it, unless it has an unpublished message"
+
+		invoicing, unsent := fixture.NewInvoicing(t, db.New(t, consumer)), eventAt(longAgo())
+		invoicing.LeaveUnsent(t, unsent)
+		age(t, db, end, retention+time.Minute)
+		requireStatus(expired, false)
+
+		invoicing.Send(t, unsent)
+		require.Eventually(t, "the invoice is deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
+		requireStatus(expired, true)
 	})
 }
