@@ -3,6 +3,7 @@ package foreign_test
 // These tests follow "Tombstones" in docs/brokers.md, and "Rebuild a read model" in docs/recipes.md.
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"slices"
@@ -39,6 +40,7 @@ type view struct {
 	db       *testdb.DB
 	addr     string
 	topic    string
+	service  string // the suffix of its groups
 	mode     viewMode
 	isPreset bool
 }
@@ -46,7 +48,7 @@ type view struct {
 func newView(t *testing.T, mode viewMode, isPreset bool) *view {
 	t.Helper()
 
-	return &view{t: t, db: testdb.OpenWithEffects(t, testdb.PQ), addr: servers.Addr(t, "kafka"), topic: newName(), mode: mode, isPreset: isPreset}
+	return &view{t: t, db: testdb.OpenWithEffects(t, testdb.PQ), addr: servers.Addr(t, "kafka"), topic: newName(), service: newName(), mode: mode, isPreset: isPreset}
 }
 
 func (v *view) send(records ...*sarama.ProducerMessage) {
@@ -81,10 +83,10 @@ func (v *view) sendHistory() { v.send(eventOf("a"), eventOf("b"), tombstoneOf("a
 
 func (v *view) subscriber(group string) (message.Subscriber, error) {
 	if v.isPreset {
-		return kafka.NewDurableSubscriber(v.addr, group+v.topic, kafka.WithLogger(running.Log(v.t)))
+		return kafka.NewDurableSubscriber(v.addr, group+v.service, kafka.WithLogger(running.Log(v.t)))
 	}
 
-	config := kafkaConfig(v.addr, group+v.topic)
+	config := kafkaConfig(v.addr, group+v.service)
 	config.Unmarshaler = wmkafka.DefaultMarshaler{}
 
 	return wmkafka.NewSubscriber(config, running.Log(v.t))
@@ -194,6 +196,38 @@ func TestATombstoneWithoutAnID(t *testing.T) {
 			d := v.deploy("view", "view")
 			testdb.AwaitDead(t, d.Inbox, 1)
 			require.Equal(t, "rows", v.awaitProcessed(d, "view", 3), map[string]int{"a": 1, "b": 1, "last": 1})
+		})
+	}
+}
+
+// This follows no-event-id in docs/warnings.md.
+func TestADeadTombstoneWhoseKeyHasHadALaterEvent(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		decide func(*inbox.Inbox, context.Context, ...inbox.Key) (int64, error)
+		rows   map[string]int
+	}{
+		"is discarded":                    {(*inbox.Inbox).Discard, map[string]int{"a": 1}},
+		"deletes the new row if requeued": {(*inbox.Inbox).Requeue, map[string]int{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			v := newView(t, underAddHandler, true)
+			v.send(tombstoneOf("a"), eventOf("a"))
+
+			old := v.deploy("view", "view")
+			tombstone := testdb.AwaitDead(t, old.Inbox, 1)[0]
+			v.awaitProcessed(old, "view", 1)
+			old.stop()
+
+			d := v.deploy("view", "view", inbox.WithEventID(kafka.EventID))
+			_, err := c.decide(d.Inbox, t.Context(), tombstone.Key)
+			require.OK(t, err)
+
+			v.db.AwaitEmptyQueue(t)
+			require.Equal(t, "rows", v.db.Effects(t), c.rows)
 		})
 	}
 }

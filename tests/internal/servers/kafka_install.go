@@ -38,7 +38,7 @@ func kafkaCacheDir() (string, error) {
 	if version == nil {
 		return "", errors.New("kafka/pom.xml does not name a version")
 	}
-	return filepath.Join(cache, "watermill-inbox-tests", "kafka-"+string(version[1])), nil
+	return filepath.Join(cache, "watermill-inbox-tests", "kafka-"+string(version[1])+"-with-tools"), nil
 }
 
 // installKafka copies the jars of the broker into the user's cache directory.
@@ -82,4 +82,16 @@ func installKafka(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	return nil
+}
+
+// KafkaConsumerGroups returns the command that kafka-consumer-groups.sh runs. It installs the jars if they are missing.
+func KafkaConsumerGroups(ctx context.Context, args ...string) (*exec.Cmd, error) {
+	if err := installKafka(ctx, io.Discard); err != nil {
+		return nil, err
+	}
+
+	jars, err := kafkaJars()
+	tool := append(javaFlags(jars), "-Dlog4j2.level=WARN", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand")
+
+	return exec.CommandContext(ctx, "java", append(tool, args...)...), err
 }

@@ -52,6 +52,32 @@ func TestRebuildingAReadModel(t *testing.T) {
 		problem: "0 rows, 0 stranded, view is retired",
 		want:    rebuilt,
 	}})
+
+	follow(t, []remedy{{
+		name:    "with its isolation level",
+		page:    "docs/recipes.md",
+		quotes:  []string{"in `WithConsumerTxOptions` and in a filter"},
+		engines: []testdb.Engine{testdb.PQ}, // the other engines cannot report a transaction's level
+		run:     renameWithAnIsolationLevel,
+		problem: "read committed",
+		want:    "serializable",
+	}})
+}
+
+func renameWithAnIsolationLevel(_ *testing.T, s *shop) (level string) {
+	named := "view"
+	if s.follows {
+		named = "view-2"
+	}
+
+	s.open(inbox.WithConsumerTxOptions(named, &sql.TxOptions{Isolation: sql.LevelSerializable}))
+	addPlainView(s, "view-2", func(msg *message.Message) error {
+		return s.repo.QueryRowContext(msg.Context(), "SHOW transaction_isolation").Scan(&level)
+	})
+	s.run()
+	s.deliver(newOrder(0))
+
+	return level
 }
 
 type rebuildMistake int

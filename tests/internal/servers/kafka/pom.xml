@@ -13,6 +13,18 @@
       <artifactId>kafka_2.13</artifactId>
       <version>${project.version}</version>
     </dependency>
+    <!-- kafka-consumer-groups.sh, which needs only the broker's other jars. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
+      <version>${project.version}</version>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
     <!-- Kafka logs through slf4j 1.7 and leaves the choice of a backend to whoever runs it. -->
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
