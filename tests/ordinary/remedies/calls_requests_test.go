@@ -3,6 +3,7 @@ package remedies_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -15,6 +16,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -42,6 +44,28 @@ func TestARequestThatSavesAllColumns(t *testing.T) {
 		quotes:  []string{"lock the row with `FOR UPDATE` (not on SQLite)"},
 		engines: engines,
 		run:     overwriteRemedy{forUpdate: true}.run,
+		want:    kept,
+	}, {
+		name:    "locking the row in a concurrent handler",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"A request or a concurrent handler that loads a row"},
+		engines: engines,
+		run:     overwriteRemedy{inHandler: true, forUpdate: true}.run,
+		problem: lost,
+		want:    kept,
+	}, {
+		name:    "locking the row without its key",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"On PostgreSQL, prefer `FOR NO KEY UPDATE`"},
+		engines: []testdb.Engine{testdb.PGX},
+		run:     overwriteRemedy{inHandler: true, forUpdate: true, noKey: true}.run,
+		want:    kept,
+	}, {
+		name:    "saving only the changed column in a concurrent handler",
+		page:    "docs/rules.md",
+		quotes:  []string{"No request or concurrent handler loads"},
+		engines: engines,
+		run:     overwriteRemedy{inHandler: true, oneColumn: true}.run,
 		want:    kept,
 	}, {
 		name:    "saving only the changed column",
@@ -72,11 +96,12 @@ type loyalCustomer struct {
 }
 
 // overwriteRemedy has a handler that adds a point and makes a call, during which a request renames the customer.
-type overwriteRemedy struct{ withoutInbox, forUpdate, oneColumn, callFirst bool }
+// With inHandler, a second handler does so instead.
+type overwriteRemedy struct{ inHandler, withoutInbox, forUpdate, noKey, oneColumn, callFirst bool }
 
 func (r overwriteRemedy) run(t *testing.T, s *shop) string {
 	if !s.follows {
-		r = overwriteRemedy{}
+		r = overwriteRemedy{inHandler: r.inHandler}
 	}
 
 	if r.withoutInbox {
@@ -106,6 +131,9 @@ func (r overwriteRemedy) run(t *testing.T, s *shop) string {
 
 		return orm.WithContext(msg.Context()).Where("id = 1").Update("points", gorm.Expr("points + 1")).Error
 	})
+
+	renames := running.NewBroker()
+	s.router.AddConsumerHandler("renaming", "renames", renames, func(msg *message.Message) error { return r.rename(msg.Context(), orm) })
 	s.run()
 
 	order := newOrder(0)
@@ -113,7 +141,15 @@ func (r overwriteRemedy) run(t *testing.T, s *shop) string {
 
 	require.Await(t, "the call", inCall)
 
-	go func() { renamed <- r.rename(t.Context(), orm) }()
+	go func() {
+		if !r.inHandler {
+			renamed <- r.rename(t.Context(), orm)
+		} else if answer := s.deliverOnceFrom(renames, newOrder(1)); answer == "acked" {
+			renamed <- nil
+		} else {
+			renamed <- errors.New(answer)
+		}
+	}()
 
 	if r.withoutInbox || r.callFirst {
 		require.OK(t, require.Await(t, "the request", renamed))
@@ -154,7 +190,12 @@ func (r overwriteRemedy) rename(ctx context.Context, orm *gorm.DB) error {
 		return loadAndSave(orm, orm)
 	}
 
-	return orm.Transaction(func(tx *gorm.DB) error { return loadAndSave(tx.Clauses(clause.Locking{Strength: "UPDATE"}), tx) })
+	lock := clause.Locking{Strength: "UPDATE"}
+	if r.noKey {
+		lock.Strength = "NO KEY UPDATE"
+	}
+
+	return orm.Transaction(func(tx *gorm.DB) error { return loadAndSave(tx.Clauses(lock), tx) })
 }
 
 func openGORM(t *testing.T, engine testdb.Engine, pool *sql.DB, config *gorm.Config) *gorm.DB {

@@ -33,6 +33,13 @@ func TestOtherModes(t *testing.T) {
 		problem: "2 effects, 2 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
 	}, {
+		name:    "moving workers on one queue",
+		page:    "docs/dead-letters.md",
+		quotes:  []string{"Register workers on one queue as one handler under their consumer's name."},
+		run:     moveWorkersOfOneQueue,
+		problem: "map[0:3 1:2]",
+		want:    "map[0:1 1:1]",
+	}, {
 		name:    "moving a named consumer to Subscriber",
 		page:    "docs/store-then-process.md",
 		quotes:  []string{"unless you use `WithConsumer`"},
@@ -162,6 +169,41 @@ func moveHandlersOfOneConsumer(t *testing.T, s *shop) string {
 	})
 
 	return next.summaryAfterRetries()
+}
+
+// moveWorkersOfOneQueue delivers an old and a new order to each handler of the queue.
+func moveWorkersOfOneQueue(t *testing.T, s *shop) string {
+	handled, fresh := newOrder(0), newOrder(1)
+
+	s.open(inbox.WithConsumer(consumerOf))
+	s.router.AddConsumerHandler("worker-1", "orders", s.source, s.charge)
+	stop := s.run()
+	s.deliver(handled)
+	stop()
+
+	next := newShop(t, s.db, s.follows)
+	next.open(inbox.WithConsumer(consumerOf))
+	next.skipRetryingMiddlewares()
+
+	sources := map[string]running.Broker{"worker-1": running.NewBroker(), "worker-2": running.NewBroker()}
+	if s.follows {
+		sources = map[string]running.Broker{"worker": running.NewBroker()}
+	}
+
+	for name, source := range sources {
+		require.OK(t, errorOf(next.ib.AddConsumerHandler(next.router, name, "orders", source, next.charge, inbox.WithoutOrder())))
+	}
+
+	next.run()
+
+	for _, source := range sources {
+		source.Deliver(t, handled.Copy(), fresh.Copy(), fresh.Copy())
+	}
+
+	s.db.AwaitEmptyQueue(t)
+	require.Equal(t, "warnings of the new version", s.follows && len(next.warnings()) > 0, false)
+
+	return fmt.Sprint(s.db.Effects(t))
 }
 
 func moveConsumerToSubscriber(t *testing.T, s *shop) string {

@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/components/metrics"
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestMetrics(t *testing.T) {
@@ -58,6 +60,28 @@ func TestMetrics(t *testing.T) {
 		require.Equal(t, "handled", count(t, registry, "handler_execution_time_seconds", "success", "true"), 1)
 		require.Equal(t, "failed", count(t, registry, "handler_execution_time_seconds", "success", "false"), 1)
 	})
+}
+
+// docs/rules.md names the label.
+func TestWatermillsMetricsNameAWrappedPublisherAfterTheWrapper(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t)
+	ib, registry, orders := s.db.New(t), prometheus.NewRegistry(), running.NewBroker()
+
+	events, err := ib.Publisher("events", running.NewPubSub(t))
+	require.OK(t, err)
+
+	metrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(s.Router)
+	s.AddMiddleware(ib.Middleware)
+	s.AddHandler("billing", "orders", orders, "invoices", events, func(*message.Message) ([]*message.Message, error) {
+		return []*message.Message{message.NewMessage("invoice", nil)}, nil
+	})
+	running.Run(t, s.Router)
+	orders.DeliverIDs(t, "e1")
+
+	require.Equal(t, "by the wrapper's name", count(t, registry, "publish_time_seconds", "publisher_name", "publish.Publisher"), 1)
+	require.Equal(t, "by the broker's name", count(t, registry, "publish_time_seconds", "publisher_name", "gochannel.GoChannel"), 0)
 }
 
 // count returns the value of a counter, or the number of observations of a histogram.
