@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270103173015-736f81bb572a
+	github.com/watermill-inbox/inbox v0.0.0-20270104125751-41e41938ad50
 	modernc.org/sqlite v1.64.0
 )
 
