@@ -1,0 +1,91 @@
+package remedies_test
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// Report: ServicePulse 2764.
+func TestRequeueingInSeveralSteps(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "behind a pause",
+		page:    "docs/order.md",
+		quotes:  []string{"To requeue in several steps, pause the consumer first, and wait a few seconds for the pause to reach every process."},
+		run:     requeueTheNewerLetterFirst,
+		problem: "[1 0]",
+		want:    "[0 1]",
+	}})
+}
+
+// requeueTheNewerLetterFirst uses the command line, which reaches the service only through the database.
+func requeueTheNewerLetterFirst(t *testing.T, s *shop) string {
+	var (
+		isRepaired atomic.Bool
+		mu         sync.Mutex
+		handled    []int
+	)
+
+	calls := make(chan struct{}, 2)
+
+	s.expected = deadLetterLines
+	s.openForSlowHandler()
+	s.addSlowHandler(func(msg *message.Message) error {
+		if !isRepaired.Load() {
+			return errBadOrder
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		handled = append(handled, numberOf(msg))
+		calls <- struct{}{}
+
+		return nil
+	}, inbox.WithMaxAttempts(1), inbox.WithOrderingKey(func(*message.Message) string { return "account" }))
+	s.run()
+
+	older, newer := newOrder(0), newOrder(1)
+	s.deliver(older)
+	s.deliver(newer)
+	testdb.AwaitDead(t, s.ib, 2)
+	isRepaired.Store(true)
+
+	between := require.Patience
+	if s.follows {
+		between = hangs
+
+		s.command(succeeds, "pause", "billing")
+		<-time.After(5 * time.Second) // the advice itself; no process reports that it has seen a pause
+	}
+
+	s.command(succeeds, "requeue", newer.UUID)
+
+	select {
+	case <-calls:
+	case <-time.After(between):
+	}
+
+	s.command(succeeds, "requeue", older.UUID)
+
+	if s.follows {
+		s.command(succeeds, "resume", "billing")
+	}
+
+	s.awaitNothingUnfinished()
+
+	mu.Lock()
+	defer mu.Unlock()
+
+	return fmt.Sprint(handled)
+}
