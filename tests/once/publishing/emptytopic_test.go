@@ -5,6 +5,7 @@ package publishing_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -154,6 +155,29 @@ func TestAnEmptyPublishTopic(t *testing.T) {
 
 		s.finish(t, registration(underMiddleware).start(t, s, true), "e1")
 		require.Equal(t, "is reserved", <-isReserved, true)
+	})
+
+	withTiming(t, neverExpiring, "sends each message once from two instances", func(t *testing.T, s *service) {
+		other, ids := newService(t, s.DB), running.Numbered("e%02d", 20)
+		sources := []running.Broker{registration(underMiddleware).start(t, s, true), registration(underMiddleware).start(t, other, false)}
+
+		var copies []*message.Message
+
+		for _, id := range ids {
+			for _, source := range sources {
+				msg := message.NewMessage(id, nil)
+				source <- msg
+
+				copies = append(copies, msg)
+			}
+		}
+
+		for _, msg := range copies {
+			require.Await(t, "the ack of "+msg.UUID, msg.Acked())
+		}
+
+		sent := slices.Sorted(slices.Values(slices.Concat(s.broker.all(), other.broker.all())))
+		require.Equal(t, "published", sent, running.Numbered("invoices:e%02d", len(ids)))
 	})
 
 	onOneDialect(t, "keeps a reply for a repeated request", func(t *testing.T, s *service) {
