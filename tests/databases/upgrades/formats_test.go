@@ -101,6 +101,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"828f5cc7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"167090f1", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"f6fca615", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
+		{"451f384c", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 	} {
 		if isLeftOut(c.commit) {
 			continue
@@ -215,7 +216,7 @@ func TestARollingDeploy(t *testing.T) {
 
 	for _, commit := range []string{
 		"97f9429", "4237ce7", "cff2cab6", "831fe428", "18a73e91", "1353d9c2", "1ce91aa5", "bc254525", "3dd8dcfb", "1018eaa7", "947d5e23",
-		"717e508e", "828f5cc7", "167090f1", "f6fca615",
+		"717e508e", "828f5cc7", "167090f1", "f6fca615", "451f384c",
 	} {
 		if !isLeftOut(commit) {
 			rollingDeployFrom(t, commit)
