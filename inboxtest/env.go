@@ -56,6 +56,7 @@ func NewWith(t testing.TB, db *sql.DB, dialect inbox.Dialect, opts ...inbox.Opti
 func open(t testing.TB, dsn string) *sql.DB {
 	t.Helper()
 
+	//orchestrion:ignore Datadog's tracer has nothing to report about a temporary file
 	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
 		t.Fatalf("inboxtest: opening a database: %v", err)
@@ -72,6 +73,7 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 
 	env := &Env{DB: db, faults: &faults{}, histories: new(sync.Map)}
 
+	//orchestrion:ignore Datadog's wrapper would hide conn.Raw from pgxinbox, and trace each statement of pool again
 	failing := sql.OpenDB(connector{pool, env.faults})
 	failing.SetMaxIdleConns(-1) // return connections to the original pool
 

@@ -189,6 +189,7 @@ func (f *faults) inspect(c *conn) {
 		return
 	}
 
+	//orchestrion:ignore Datadog's wrapper would trace the statements of the handler's connection again
 	db := sql.OpenDB(inside{c})
 	defer db.Close()
 

@@ -20,6 +20,7 @@ func Open(dsn string) (*sql.DB, error) {
 		return nil, fmt.Errorf("pgxinbox: Open: %w", err)
 	}
 
+	// This is the user's pool, so Datadog's compiler may trace it.
 	return sql.OpenDB(Pipelined(c)), nil
 }
 

@@ -68,12 +68,14 @@ func copyPool(ctx context.Context, pool *pgxpool.Pool) (*pgxpool.Pool, error) {
 		options.MaxConns, options.MinConns, options.MinIdleConns = 1, new(int32), new(int32)
 		options.Connection.Tracer = nil
 
+		//orchestrion:ignore Datadog's compiler must not add a tracer
 		return pgxpool.New2(ctx, config.ConnString(), *options)
 	}
 
 	config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
 	config.ConnConfig.Tracer = nil
 
+	//orchestrion:ignore Datadog's compiler must not add a tracer
 	return pgxpool.NewWithConfig(ctx, config)
 }
 

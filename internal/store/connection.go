@@ -185,6 +185,7 @@ func IsPoolClosed(err error) bool { return errors.Is(err, errPoolClosed) }
 
 // errPoolClosed is the error of a closed [sql.DB], which database/sql does not export.
 var errPoolClosed = func() error {
+	//orchestrion:ignore Datadog's wrapper would call the connector's missing Driver method, and panic before main
 	db := sql.OpenDB(noConnector{})
 	_ = db.Close()
 

@@ -45,6 +45,7 @@ func New(tb testing.TB, engine store.Engine) *Server {
 	tb.Helper()
 
 	s := &Server{tb: tb}
+	//orchestrion:ignore the tests need the fake driver without Datadog's wrapper
 	s.Pool = sql.OpenDB(connector{server: s})
 	s.db = store.New(s.Pool, engine, store.Tables{}, store.Settings{Unprepared: true, Logger: watermill.NopLogger{}})
 
