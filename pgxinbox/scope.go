@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // scope is where the statements of [TxFromContext] run: in the handler's transaction, or in a savepoint of it. A [Pool]
@@ -59,14 +60,12 @@ func onConn[T any](s *scope, send func(conn *pgx.Conn) (T, error)) (result T, er
 // inOpenTx adapts fn to a connection of database/sql, and calls it only if the transaction is still open.
 func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
 	return func(driverConn any) error {
-		// Tracing wrappers have a Raw method by convention, see github.com/XSAM/otelsql/issues/98.
-		if traced, ok := driverConn.(interface{ Raw() driver.Conn }); ok {
-			driverConn = traced.Raw()
-		} else if wrapper, ok := driverConn.(interface{ Unwrap() driver.Conn }); ok {
-			driverConn = wrapper.Unwrap()
+		// inboxtest counts each call of Raw as a statement, into which it can inject a fault. FindConn would bypass Raw.
+		if wrapper, ok := driverConn.(interface{ Raw() driver.Conn }); ok {
+			driverConn = wrapper.Raw()
 		}
 
-		c, ok := driverConn.(interface{ Conn() *pgx.Conn })
+		c, ok := bridge.FindConn[interface{ Conn() *pgx.Conn }](driverConn)
 		if !ok {
 			return fmt.Errorf("pgxinbox: the inbox's database is not opened with pgx, but has connections of type %T: "+
 				"use stdlib.OpenDBFromPool", driverConn)
