@@ -19,8 +19,9 @@ type Statement struct {
 	InOuterTx  bool // the statement belongs to a transaction that was begun outside the handler
 }
 
-// Report logs a statement that has lost its context, if the statement may write or may miss the handler's writes. It
-// also logs a possible write in a transaction that was begun outside the handler.
+// Report logs a statement that has lost its context, if the statement may write, may miss the handler's writes, or takes
+// row locks that end before the handler's commit. It also logs a possible write in a transaction that was begun outside
+// the handler.
 func (s *Statement) Report(query *sqltext.Statement) {
 	switch {
 	case s.InOuterTx && !query.PlainRead:
@@ -29,7 +30,7 @@ func (s *Statement) Report(query *sqltext.Statement) {
 	case s.Deliberate: // the handler has chosen the pool, so there is nothing to report
 	case !query.PlainRead:
 		s.WarnOfCallSite(advice.WriteWithoutContext)
-	case query.ReadsTable && s.Session.MayHaveWritten():
+	case query.ReadsTable && (query.LocksRows || s.Session.MayHaveWritten()):
 		s.WarnOfCallSite(advice.ReadWithoutContext)
 	}
 }

@@ -64,6 +64,10 @@ func (s *service) increment() string {
 	return "UPDATE " + s.Table("counter") + " SET n = n + 1 WHERE id = 1"
 }
 
+func (s *service) readCounter(lockClause string) string {
+	return "SELECT n FROM " + s.Table("counter") + " WHERE id = 1 " + lockClause
+}
+
 func (s *service) count(t *testing.T) int {
 	t.Helper()
 
@@ -162,6 +166,38 @@ func TestDroppedContext(t *testing.T) {
 		})...))
 		require.Equal(t, "call sites", s.reportedSites(), []any{site.Load()})
 		s.requireWarnings(t, "read without its context", 1)
+	})
+
+	for clause, engines := range map[string][]testdb.Engine{
+		"FOR UPDATE": testdb.Servers, "FOR NO KEY UPDATE": testdb.Postgres, "FOR SHARE": testdb.Postgres, "LOCK IN SHARE MODE": {testdb.MySQL},
+	} {
+		onPool(t, engines, 5, "a read with "+clause+" is reported before any write", func(t *testing.T, s *service) {
+			var site string
+
+			require.OK(t, s.handle(t, func(context.Context) error {
+				site = nextLine()
+				return s.joined.QueryRow(s.readCounter(clause)).Scan(new(int))
+			}))
+			require.Equal(t, "call sites", s.reportedSites(), []any{site})
+			s.Log.RequireWarnings(t, "read without its context")
+		})
+	}
+
+	onPool(t, testdb.Servers, 5, "a locking read is not reported if it joins or is deliberate", func(t *testing.T, s *service) {
+		lock := func(ctx context.Context, s *service) error {
+			return s.joined.QueryRowContext(ctx, s.readCounter("FOR UPDATE")).Scan(new(int))
+		}
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			request := concurrently(1, func(int) error { return lock(dropped, s) })
+
+			return cmp.Or(request, s.read(dropped), lock(inbox.WithoutTx(ctx), s), lock(ctx, s))
+		}))
+		s.Log.RequireWarnings(t)
+
+		joining := newService(t, s.DB, inbox.WithAutoJoin())
+		require.OK(t, joining.handle(t, func(context.Context) error { return lock(dropped, joining) }))
+		joining.Log.RequireWarnings(t)
 	})
 
 	onPool(t, testdb.Servers, 5, "a read is reported after TxFromContext", func(t *testing.T, s *service) {
@@ -324,6 +360,15 @@ func TestDroppedContextWithPgx(t *testing.T) {
 		s.RequireOnce(t, pgxEffects...)
 		s.requireWarnings(t, "without its context", 6)
 		require.Equal(t, "connections in use", pool.Stat().AcquiredConns(), 0)
+	})
+
+	onPool(t, engines, 5, "a locking read is reported before any write", func(t *testing.T, s *service) {
+		_, joined := open(t, s, 2)
+
+		require.OK(t, s.handle(t, func(context.Context) error {
+			return joined.QueryRow(dropped, s.readCounter("FOR UPDATE")).Scan(new(int))
+		}))
+		s.Log.RequireWarnings(t, "read without its context")
 	})
 
 	onPool(t, engines, 5, "each kind of write fails on the handler's lock", func(t *testing.T, s *service) {
