@@ -161,7 +161,7 @@ func (sc *Scope) noteUndoable() {
 
 // checkRollback is called before the rollback of sp. It fails the session if sp was omitted and has something to undo.
 func (s *Session) checkRollback(sp *savepoint) error {
-	mayHaveEffects := sp.wrote || sp.undoable || s.abortedBy != nil || s.exposed.Load()
+	mayHaveEffects := sp.wrote || sp.undoable || sp.hasOuterWork || s.abortedBy != nil || s.exposed.Load()
 	if !sp.ofBeginTx || !mayHaveEffects {
 		return nil
 	}

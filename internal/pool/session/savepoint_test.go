@@ -179,3 +179,20 @@ func TestBatchOmitsSavepointsUntilARollbackNeedsOne(t *testing.T) {
 		t.Error("the rollback of a write has needed no savepoint")
 	}
 }
+
+func TestBatchNeedsTheSavepointThatUndoesOuterWork(t *testing.T) {
+	t.Parallel()
+
+	for _, statement := range []string{insert, "SELECT violation"} {
+		f := newFixture(t, spareEngine{})
+		f.session.BeginCall(f.handler, true)
+
+		outer := f.beginIn(f.scope)
+		inner := f.beginIn(outer)
+
+		_ = f.exec(outer, statement)
+
+		f.is(inner.Rollback(), ErrMustRetry)
+		f.is(f.session.Check(), errNoSavepoint)
+	}
+}

@@ -43,7 +43,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 
 			top := s.innermost()
 			otherIsAborted := top != nil && top != sc.savepoint && top.abortedBy != nil
-			if otherIsAborted {
+			if otherIsAborted && !top.hasOuterWork { // only the user may undo outer work, see nested.go
 				// The server refuses all statements until top is rolled back. The code that began top may have deferred
 				// its rollback, so roll back now.
 				_ = s.rollBack(top) // a failed rollback fails the session
