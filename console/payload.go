@@ -29,10 +29,10 @@ func readable(payload []byte) body {
 	payload = payload[:min(len(payload), maxShown)]
 
 	valid := bytes.ToValidUTF8(payload, nil)
-	// A few invalid bytes are allowed, because the cut may have split the last character.
+	// A few invalid bytes are allowed, because the cut may have split the last character. The page shows them escaped.
 	isText := len(payload)-len(valid) < utf8.UTFMax && !bytes.ContainsRune(valid, 0)
 	if isText {
-		return body{string(valid), cut} // valid omits the split character
+		return body{string(payload), cut}
 	}
 
 	const maxBinary = 4096
