@@ -153,7 +153,8 @@ func TestAURLThatHidesItsFolderIsRefused(t *testing.T) {
 
 	for bucketURL, used := range map[string]string{
 		"file://disk": workingDirectory, "FILE://disk": workingDirectory, "file:disk": workingDirectory,
-		"file://": workingDirectory, "file://localhost": workingDirectory,
+		"file://": workingDirectory, "file://localhost": workingDirectory, "file://127.0.0.1": workingDirectory,
+		"file://192.0.2.1" + dir: dir, "file://127.0.0.1.disk" + dir: dir, "file://127.0.0.1:9000" + dir: dir,
 		"file://disk" + dir: dir, "file://.." + dir: dir, "file://disk" + dir + "/new?create_dir=true": dir + "/new",
 	} {
 		_, err := archive.Open(t.Context(), bucketURL)
@@ -162,5 +163,16 @@ func TestAURLThatHidesItsFolderIsRefused(t *testing.T) {
 
 	if created, _ := os.ReadDir(dir); len(created) > 0 {
 		t.Errorf("Open has created %v", created)
+	}
+}
+
+func TestALoopbackAddressNamesTheSameFolderAsNoHost(t *testing.T) {
+	t.Parallel()
+
+	dir := t.TempDir()
+	noError(t, openURL(t, "file://"+dir).Write(t.Context(), thisYear))
+
+	for _, host := range []string{"127.0.0.1", "127.0.1.1", "[::1]"} {
+		requireFound(t, openURL(t, "file://"+host+dir), archive.Query{}, thisYear...)
 	}
 }
