@@ -259,3 +259,38 @@ func TestOverlappingTransactionsOfInboxDBStayIndependent(t *testing.T) {
 	}))
 	s.RequireOnce(t, "first")
 }
+
+// This follows docs/upgrading.md.
+func TestThePoolIsUsedAfterTheRollbackOfOuterWork(t *testing.T) {
+	t.Parallel()
+
+	for _, rollsBackFirst := range []bool{true, false} {
+		s := newService(t, 2)
+		pool := pgxinbox.NewPool(s.Inbox, s.pool)
+
+		err := s.Handle("e1", func(ctx context.Context) error {
+			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+				nested, err := tx.Begin(ctx)
+				require.OK(t, err)
+				require.OK(t, s.insert(ctx, tx, "undone"))
+
+				if rollsBackFirst {
+					require.OK(t, nested.Rollback(ctx))
+				}
+
+				_, err = pool.Exec(ctx, s.InsertEffect(), "rejection")
+				_ = nested.Rollback(ctx) // as if deferred
+
+				return err
+			})
+		})
+
+		if rollsBackFirst {
+			require.OK(t, err)
+			s.RequireOnce(t, "rejection")
+		} else {
+			require.ErrorNames(t, err, "would also undo writes")
+			s.RequireOnce(t)
+		}
+	}
+}

@@ -141,6 +141,31 @@ func TestPgxWorksBehindEachWrapperThatTheCoreSeesThrough(t *testing.T) {
 	})
 }
 
+// This follows docs/upgrading.md.
+func TestAPoolAllowsAFailedStatementAndOpenRowsBehindAWrapper(t *testing.T) {
+	t.Parallel()
+
+	forEachWrapping(t, func(t *testing.T, s *service, _ *sql.DB) {
+		pool := pgxinbox.NewPool(s.Inbox, s.pool)
+
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error {
+			_, _ = pool.Exec(ctx, "SELECT 1 / 0")
+
+			var event string
+
+			rows, _ := pool.Query(ctx, "VALUES ('first'), ('second')")
+			_, err := pgx.ForEachRow(rows, []any{&event}, func() error {
+				_, err := pool.Exec(ctx, s.InsertEffect(), event)
+
+				return err
+			})
+
+			return err
+		}))
+		s.RequireOnce(t, "first", "second")
+	})
+}
+
 func TestRequireOnceFailsEachCallOfPgxBehindAWrapper(t *testing.T) {
 	t.Parallel()
 
