@@ -5,6 +5,7 @@ package foreign_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -227,6 +228,49 @@ func TestADeadTombstoneWhoseKeyHasHadALaterEvent(t *testing.T) {
 			require.OK(t, err)
 
 			v.db.AwaitEmptyQueue(t)
+			require.Equal(t, "rows", v.db.Effects(t), c.rows)
+		})
+	}
+}
+
+// This follows no-event-id in docs/warnings.md.
+func TestTheRowsOfADiscardedTombstone(t *testing.T) {
+	t.Parallel()
+
+	rebuild := func(v *view, events int) {
+		v.db.Exec(v.t, "DELETE FROM "+v.db.Table("effects"))
+		v.awaitProcessed(v.deploy("view-2", "view-2", inbox.WithEventID(kafka.EventID)), "view-2", events)
+	}
+
+	for name, c := range map[string]struct {
+		expired int64 // the number of records that the topic has lost
+		repair  func(v *view)
+		rows    map[string]int
+	}{
+		"leave with a rebuild": {0, func(v *view) { rebuild(v, 4) }, map[string]int{"b": 1, "last": 1}},
+		"take other rows along if the rebuild lacks their records": {2, func(v *view) { rebuild(v, 2) }, map[string]int{"last": 1}},
+		"are then deleted by hand": {
+			2, func(v *view) { v.db.Exec(v.t, "DELETE FROM "+v.db.Table("effects")+" WHERE event = 'a'") }, map[string]int{"b": 1, "last": 1},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			v := newView(t, underAddHandler, true)
+			v.sendHistory()
+
+			d := v.deploy("view", "view")
+			_, err := d.Inbox.Discard(t.Context(), testdb.AwaitDead(t, d.Inbox, 1)[0].Key)
+			require.OK(t, err)
+			await(t, "the last event", func() bool { return len(v.db.Effects(t)) == 3 })
+			d.stop()
+			require.Equal(t, "rows after the discard", v.db.Effects(t), map[string]int{"a": 1, "b": 1, "last": 1})
+
+			admin, err := sarama.NewClusterAdmin([]string{v.addr}, sarama.NewConfig())
+			require.OK(t, err)
+			require.OK(t, errors.Join(admin.DeleteRecords(v.topic, map[int32]int64{0: c.expired}), admin.Close()))
+
+			c.repair(v)
 			require.Equal(t, "rows", v.db.Effects(t), c.rows)
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/components/requestreply"
@@ -53,15 +54,33 @@ func TestRequestReply(t *testing.T) {
 	}})
 }
 
-type reserveCommand struct{ RequestID, Order string }
-
-// reservationDesk sends commands to a handler that writes, and then fails its first attempt.
-type reservationDesk struct {
-	bus     *cqrs.CommandBus
-	backend requestreply.Backend[requestreply.NoResult]
+type reserveCommand struct {
+	RequestID, Order string
+	Deadline         time.Time
 }
 
-func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
+// reservationDesk sends commands to a handler, whose result is a token.
+type reservationDesk struct {
+	bus     *cqrs.CommandBus
+	backend requestreply.Backend[string]
+}
+
+// deskConfig describes the handler's side.
+type deskConfig struct {
+	usesReplies, ackErrors bool
+	reserve                func(ctx context.Context, cmd *reserveCommand) error
+}
+
+// reserveAndFailOnce writes, and then fails its first attempt.
+func (s *shop) reserveAndFailOnce(ctx context.Context, cmd *reserveCommand) error {
+	if err := s.write(ctx, "reserve "+cmd.Order); err != nil {
+		return err
+	}
+
+	return s.failOnce(cqrs.OriginalMessageFromCtx(ctx))
+}
+
+func newReservationDesk(t *testing.T, s *shop, c deskConfig) reservationDesk {
 	t.Helper()
 
 	pubsub := gochannel.NewGoChannel(gochannel.Config{}, nil)
@@ -76,7 +95,7 @@ func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
 		},
 		GeneratePublishTopic:   func(requestreply.PubSubBackendPublishParams) (string, error) { return "out", nil },
 		GenerateSubscribeTopic: func(requestreply.PubSubBackendSubscribeParams) (string, error) { return "out", nil },
-		AckCommandErrors:       ackErrors,
+		AckCommandErrors:       c.ackErrors,
 	}
 	config := cqrs.CommandProcessorConfig{
 		GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) {
@@ -90,11 +109,15 @@ func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
 
 	var processor *cqrs.CommandProcessor
 
-	if s.follows {
+	if c.usesReplies {
 		backendConfig.Publisher = replies
-		s.middlewares = []message.HandlerMiddleware{
-			inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), inbox.PlainOnly(s.timeout),
+
+		if !s.isOrdinary {
+			s.middlewares = []message.HandlerMiddleware{
+				inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), inbox.PlainOnly(s.timeout),
+			}
 		}
+
 		opts := s.retryOptions(inbox.WithoutOrder())
 		processor, err = cqrsinbox.NewRequestProcessor(s.ib, s.router, config, replies, opts...)
 	} else {
@@ -103,18 +126,14 @@ func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
 
 	require.OK(t, err)
 
-	marshaler := requestreply.BackendPubsubJSONMarshaler[requestreply.NoResult]{}
+	marshaler := requestreply.BackendPubsubJSONMarshaler[string]{}
 	backend, err := requestreply.NewPubSubBackend(backendConfig, marshaler)
 	require.OK(t, err)
 
-	reserve := func(ctx context.Context, cmd *reserveCommand) error {
-		if err := s.write(ctx, "reserve "+cmd.Order); err != nil {
-			return err
-		}
-
-		return s.failOnce(cqrs.OriginalMessageFromCtx(ctx))
+	reserve := func(ctx context.Context, cmd *reserveCommand) (string, error) {
+		return "token of " + cmd.Order, c.reserve(ctx, cmd)
 	}
-	require.OK(t, processor.AddHandlers(requestreply.NewCommandHandler("stock", backend, reserve)))
+	require.OK(t, processor.AddHandlers(requestreply.NewCommandHandlerWithResult("stock", backend, reserve)))
 
 	bus, err := cqrs.NewCommandBusWithConfig(wrapped, cqrs.CommandBusConfig{
 		GeneratePublishTopic: func(cqrs.CommandBusGeneratePublishTopicParams) (string, error) { return "in", nil },
@@ -158,7 +177,7 @@ func sendReservations(t *testing.T, s *shop, ackErrors bool) string {
 	var failures atomic.Int64
 
 	s.open()
-	desk := newReservationDesk(t, s, ackErrors)
+	desk := newReservationDesk(t, s, deskConfig{usesReplies: s.follows, ackErrors: ackErrors, reserve: s.reserveAndFailOnce})
 
 	if s.follows {
 		s.middlewares = slices.Insert(s.middlewares, 2, s.ib.Middleware) // as in docs/dead-letters.md
@@ -172,7 +191,7 @@ func sendReservations(t *testing.T, s *shop, ackErrors bool) string {
 	}
 
 	require.OK(t, running.Concurrently(orders, func(i int) error {
-		heard, err := desk.hearsError(t.Context(), &reserveCommand{uuid.NewString(), fmt.Sprint(i)}, replies)
+		heard, err := desk.hearsError(t.Context(), &reserveCommand{RequestID: uuid.NewString(), Order: fmt.Sprint(i)}, replies)
 		if heard {
 			failures.Add(1)
 		}
@@ -186,7 +205,7 @@ func sendReservations(t *testing.T, s *shop, ackErrors bool) string {
 
 func reserveFromHandler(t *testing.T, s *shop) string {
 	s.open()
-	desk := newReservationDesk(t, s, false)
+	desk := newReservationDesk(t, s, deskConfig{usesReplies: true, reserve: s.reserveAndFailOnce})
 
 	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
 	require.OK(t, err)
@@ -195,7 +214,7 @@ func reserveFromHandler(t *testing.T, s *shop) string {
 		ev, _ := inbox.EventFromContext(msg.Context())
 		id := uuid.NewSHA1(uuid.UUID(inbox.KeyOf(ev)), []byte("reserve")).String()
 
-		_, err := desk.hearsError(inbox.WithoutTx(msg.Context()), &reserveCommand{id, string(msg.Payload)}, 1)
+		_, err := desk.hearsError(inbox.WithoutTx(msg.Context()), &reserveCommand{RequestID: id, Order: string(msg.Payload)}, 1)
 		if err != nil {
 			return err
 		}

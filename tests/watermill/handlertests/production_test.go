@@ -173,4 +173,23 @@ func TestOnlyStrictLoggerFindsAReadWithoutTheContext(t *testing.T) {
 	testdb.ForEachDialect(t, "and warns", func(t *testing.T, db *testdb.DB) {
 		require.Equal(t, "the failure is a warning", strings.HasPrefix(judge(t, db, h), "inboxtest: warning: "), true)
 	})
+
+	loadThenSave := func(lockClause string) func(context.Context, repository, message.Publisher) error {
+		return func(ctx context.Context, r repository, _ message.Publisher) error {
+			_, err := r.db.ExecContext(context.Background(), "SELECT order_id FROM "+r.charges+" "+lockClause)
+			if err != nil {
+				return err
+			}
+
+			return r.write(ctx, "1")
+		}
+	}
+
+	testdb.ForEachDialect(t, "but misses a plain read before the first write", func(t *testing.T, db *testdb.DB) {
+		require.Equal(t, "failures", judge(t, db, loadThenSave("")), "")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "and warns of a locking read before the first write", func(t *testing.T, db *testdb.DB) {
+		require.ErrorNames(t, errors.New(judge(t, db, loadThenSave("FOR UPDATE"))), "inboxtest: warning: ", "read-without-context")
+	})
 }
