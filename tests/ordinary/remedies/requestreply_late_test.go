@@ -29,8 +29,8 @@ func TestACommandWhoseCallerHasGivenUp(t *testing.T) {
 		name: "checking the deadline",
 		page: "docs/request-reply.md",
 		quotes: []string{
-			"with `AckCommandErrors`, let the handler first return an error if the command's deadline, a field that the caller sets, has passed",
-			"Without `Replies`, that error logs `early-reply`",
+			"if the backend already has `AckCommandErrors`, let the handler first return an error if the command's deadline, a field that the caller sets, has passed",
+			"without `Replies`, its error logs `early-reply`",
 		},
 		run: func(t *testing.T, s *shop) string {
 			result := impatientCaller{checksDeadline: true}.run(t, s)
@@ -47,7 +47,7 @@ func TestACommandWhoseCallerHasGivenUp(t *testing.T) {
 	}, {
 		name:   "doing both",
 		page:   "docs/request-reply.md",
-		quotes: []string{"Do not do both, because every repetition would get that error."},
+		quotes: []string{"Do not do both, because every repetition would get that error"},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = []string{"id-collision"} // each try has another deadline
 

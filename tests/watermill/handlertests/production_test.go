@@ -189,6 +189,16 @@ func TestOnlyStrictLoggerFindsAReadWithoutTheContext(t *testing.T) {
 		require.Equal(t, "failures", judge(t, db, loadThenSave("")), "")
 	})
 
+	testdb.ForEachDialect(t, "but misses a read in another goroutine", func(t *testing.T, db *testdb.DB) {
+		require.Equal(t, "failures", judge(t, db, func(ctx context.Context, r repository, _ message.Publisher) error {
+			if err := r.write(ctx, "1"); err != nil {
+				return err
+			}
+
+			return running.Concurrently(1, func(int) error { return r.read(context.Background()) })
+		}), "")
+	})
+
 	testdb.ForEach(t, testdb.Servers, "and warns of a locking read before the first write", func(t *testing.T, db *testdb.DB) {
 		require.ErrorNames(t, errors.New(judge(t, db, loadThenSave("FOR UPDATE"))), "inboxtest: warning: ", "read-without-context")
 	})
