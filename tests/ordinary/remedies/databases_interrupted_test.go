@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -103,14 +102,9 @@ func loseAConnection(s *shop, lose func(ctx context.Context, cancelDelivery func
 	order.SetContext(delivery)
 	s.source <- order
 
-	select {
-	case <-order.Acked():
-		return "acked, " + s.summary()
-	case <-order.Nacked():
-		return "nacked, " + s.summary()
-	case <-time.After(require.Patience):
-		return "unanswered"
-	}
+	answer := answerTo(order)
+
+	return answer + ", " + s.summary()
 }
 
 // endSession has the server end the session of a handler's transaction.

@@ -83,7 +83,8 @@ func replaceByCopies(outputs []*message.Message) (copies []*message.Message) {
 	return copies
 }
 
-// filterReturnedMessages has its middleware after the inbox if it follows the manual, and otherwise in front.
+// filterReturnedMessages has its middleware after the inbox if s.follows is set, and otherwise in front. The manual advises
+// that move only for a middleware that replaces messages.
 func filterReturnedMessages(s *shop, topic string, change func([]*message.Message) []*message.Message) string {
 	filter := func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {

@@ -254,6 +254,11 @@ func (s *shop) deliverOnceFrom(source running.Broker, msg *message.Message) stri
 	sent := msg.Copy()
 	source <- sent
 
+	return answerTo(sent)
+}
+
+// answerTo waits for the router's answer to a delivered message.
+func answerTo(sent *message.Message) string {
 	select {
 	case <-sent.Acked():
 		return "acked"
