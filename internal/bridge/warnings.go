@@ -16,5 +16,5 @@ func LogError(logger watermill.LoggerAdapter, name string, cause error, fields w
 func IsWarning(fields watermill.LogFields) bool {
 	name, _ := fields[advice.NameField].(string)
 
-	return advice.CheckSilenceable(name) == nil
+	return advice.IsWarning(name)
 }
