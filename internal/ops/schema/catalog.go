@@ -93,7 +93,7 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 
 	versions, err := e.Versions(ctx, tx)
 	for _, version := range versions {
-		c.Version = max(c.Version, version, -version) // a version may be recorded as negative, see [Migration]
+		c.Version = max(c.Version, version, -version) // migration 9 is recorded as -9
 	}
 
 	if err == nil && !c.isLegacy() {
