@@ -183,7 +183,7 @@ type Entry struct {
 	Steps []string
 	// Outputs are the messages that the handler gave to [Inbox.Publisher], followed by the messages that it returned.
 	// Published messages are deleted, so Outputs has only unpublished messages and replies to requests. Messages that
-	// were returned outside a router, or saved by an earlier version, also remain. Only [Inbox.Entries] with
+	// were returned outside a router, or saved before schema version 9, also remain. Only [Inbox.Entries] with
 	// [Filter].Keys fills them in.
 	Outputs []*message.Message
 	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message.
@@ -202,11 +202,11 @@ type Entry struct {
 	Revision string
 	Original *message.Message
 	// Edits records each edit of the payload, oldest first, for as long as Original is kept. It needs [Filter].Keys. An
-	// edit by an earlier version of the library leaves only Original.
+	// edit without a record of its author shows only in Original.
 	Edits []Attribution
 	// Resolution is set if a processed event was given up while it was unfinished: discarded, cancelled, expired or
-	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions
-	// of the library record no resolution.
+	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. It is nil for an
+	// event that was given up without a record of that action.
 	Resolution *Resolution
 	// Erasure is set if the event's data was erased, whether or not the event had been handled.
 	Erasure *Resolution

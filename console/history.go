@@ -67,7 +67,7 @@ func (e eventDetails) Timeline() (items []historyItem) {
 	}
 
 	// Edits outlive the history, and name their authors. So each edit replaces its history record or, if that record is
-	// gone, is inserted by its time. An edit by an earlier version is only in the history.
+	// gone, is inserted by its time. An edit without a record of its author is only in the history.
 	for _, edit := range e.Edits {
 		item := historyItem{
 			HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited},
@@ -97,8 +97,8 @@ func (e eventDetails) LastKind() inbox.HistoryKind {
 	return e.History[len(e.History)-1].Kind
 }
 
-// HasUnlistedError reports whether the history lacks the last error, as it does after an attempt by an older version.
-// The error of unpublished outputs has its own place on the page.
+// HasUnlistedError reports whether the history lacks the last error, because its attempt has no history record. The
+// error of unpublished outputs has its own place on the page.
 func (e eventDetails) HasUnlistedError() bool {
 	return e.LastError != "" && !e.IsUnpublished() &&
 		!slices.ContainsFunc(e.History, func(r inbox.HistoryRecord) bool { return r.Error == e.LastError })

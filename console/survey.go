@@ -114,7 +114,7 @@ type consumer struct {
 	Stored      inbox.ConsumerStats
 	Unpublished inbox.UnpublishedStats
 	Paused      bool
-	Pause       inbox.Attribution // zero if an earlier version has paused the consumer
+	Pause       inbox.Attribution // zero for a pause without a record of who paused
 }
 
 // Unprocessed counts the stored events that are neither processed nor dead.

@@ -93,8 +93,8 @@ func (e *formerKeyEngine) copyFormerRecords(ctx context.Context, tx *Tx, events 
 	return nil
 }
 
-// wasConverted reports whether the tables once had the legacy format. It fails while they still have it, because a
-// legacy process would not see a claim of the current key.
+// wasConverted reports whether the tables once had the legacy format. It fails while they still have it, because
+// unconverted tables identify the event only by its legacy key.
 func (e *formerKeyEngine) wasConverted(ctx context.Context, tx *Tx) (bool, error) {
 	if known := e.converted.Load(); known != nil {
 		return *known, nil

@@ -36,7 +36,7 @@ const (
 )
 
 // LinkPrefix begins the name of a link's step, and is followed by the other key and the relation. These names are
-// stored data, and earlier versions recognise a link by the prefix alone. The tab keeps the names apart from the
+// stored data, and the prefix alone marks a link, whatever its relation. The tab keeps the names apart from the
 // printable names of handlers' steps.
 const LinkPrefix = "\tsame event as "
 

@@ -7,7 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
-// ErrPending accompanies [ErrNotMigrated] if the tables are intact, but belong to an earlier release.
+// ErrPending accompanies [ErrNotMigrated] if the tables are intact, but lack a migration.
 var ErrPending = errors.New("a migration is pending")
 
 // LacksTables reports whether err is an [ErrNotMigrated] for another reason than a pending migration, so that waiting

@@ -22,7 +22,8 @@ var (
 	indexes    = []string{"unprocessed", "untimed", "due", "ordering", "turn", "requeued", "dead", "idle", "made"}
 	suffixes   = slices.Concat(sideTables, indexes)
 
-	// laterSuffixes were added after the first release, so ParseTables must keep accepting names that end in them.
+	// laterSuffixes belong to the tables and indexes of later migrations. An existing ledger's name may end in such a
+	// suffix, so ParseTables must accept it.
 	laterSuffixes = []string{"blocking", "fingerprints", "forgotten", "waiting", "since", "published"}
 )
 

@@ -34,13 +34,12 @@ func TestOutputsKeepTheirDestinations(t *testing.T) {
 	}
 }
 
-// Versions without inbox.Publisher read outputs with DecodeMessages.
-func TestOlderVersionsReadOnlyOutputsWithoutPublications(t *testing.T) {
+func TestDecodeMessagesReadsOnlyOutputsWithoutPublications(t *testing.T) {
 	t.Parallel()
 
 	outputs := someOutputs()
 	if messages, err := wire.DecodeMessages(wire.AppendOutputs(nil, outputs)); err == nil {
-		t.Errorf("an older version would publish %d messages and ack", len(messages))
+		t.Errorf("a reader of plain messages would publish %d messages and ack", len(messages))
 	}
 
 	outputs.Kept = nil
@@ -84,7 +83,7 @@ func FuzzDecodeOutputs(f *testing.F) {
 	})
 }
 
-func TestTheStampFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
+func TestTheStampFollowsTheMessages(t *testing.T) {
 	t.Parallel()
 
 	for _, plain := range []wire.Outputs{someOutputs(), {Returned: someOutputs().Returned}} {
@@ -102,7 +101,7 @@ func TestTheStampFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
 	}
 }
 
-func TestTheReservationFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
+func TestTheReservationFollowsAllOtherParts(t *testing.T) {
 	t.Parallel()
 
 	for _, routed := range []*wire.Publication{nil, &someOutputs().Kept[0]} {

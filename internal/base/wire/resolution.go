@@ -13,8 +13,8 @@ type Resolution struct {
 	Handled bool `json:"handled,omitempty"`
 
 	// Finished is set for an edit, and for the erasure of an event that was already processed or given up. In both
-	// cases, the action itself has not given the event up. Because an edit sets this field, earlier versions ignore
-	// edits.
+	// cases, the action itself has not given the event up. So a reader need not know the kind of action to tell whether
+	// that action has given the event up.
 	Finished bool `json:"finished,omitempty"`
 
 	// These fields come from the deleted message.

@@ -17,7 +17,7 @@ type Stored struct {
 	History []Record
 
 	// BrokerData is the result of brokerdata.Encode. It is stored in front of the history, as a record that is not
-	// JSON, which older versions skip as damaged.
+	// JSON. Messages with and without it thus share one layout, and a reader of the history skips that record.
 	BrokerData []byte
 
 	// HistoryOffset is set by DecodeStored if anything follows the message, to the number of bytes before the history.

@@ -19,7 +19,7 @@ func TestBrokerDataLiesBetweenTheMessageAndItsHistory(t *testing.T) {
 	encoded := wire.AppendStored(nil, full)
 
 	if !bytes.HasPrefix(encoded, wire.AppendStored(nil, plain)) {
-		t.Error("broker data changes the encoding that older versions read")
+		t.Error("broker data changes the encoding of the message in front of it")
 	}
 
 	got, err := wire.DecodeStored(encoded)

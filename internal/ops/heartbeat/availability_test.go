@@ -108,7 +108,7 @@ func TestAvailability(t *testing.T) {
 
 		"another role with the plugin":        {snapshotOf(handled, withPlugin).with(middleware), "billing down 1m0s"},
 		"another role without it":             {snapshotOf(handled, beat("b", h, s, "mailer", "?")).with(middleware), "billing down 1m0s, mailer 1 ready"},
-		"another role of an earlier version":  {snapshotOf(handled, beat("b", h-s, s, "mailer+")), "billing down 1m0s, mailer 1 ready"},
+		"another role without a roster entry": {snapshotOf(handled, beat("b", h-s, s, "mailer+")), "billing down 1m0s, mailer 1 ready"},
 		"a quiet replica":                     {snapshotOf(handled, beat("b", h, s, "?")).with(middleware), "billing 1 ready"},
 		"a deployment that adds a handler":    {snapshotOf(handled, beat("b", 5*m, s, "mailer", "?")).with(middleware), "billing 1 ready, mailer 1 ready"},
 		"a plugin that cannot name consumers": {snapshotOf(withPlugin), "(shop) 1 ready"},
@@ -129,9 +129,9 @@ func TestAvailability(t *testing.T) {
 			"billing 1 ready",
 		},
 
-		"a killed earlier version":     {snapshotOf(beat("a", h, m, "billing+")), "billing down 1m0s"},
-		"a stopped earlier version":    {snapshotOf(stopped(beat("a", h, m, "billing+"))), ""},
-		"removed before the upgrade":   {snapshotOf(beat("a", h, 5*m, "billing+"), beat("b", m, s, "mailer+")), "mailer 1 ready"},
+		"killed, without an entry":     {snapshotOf(beat("a", h, m, "billing+")), "billing down 1m0s"},
+		"stopped, without an entry":    {snapshotOf(stopped(beat("a", h, m, "billing+"))), ""},
+		"removed, without an entry":    {snapshotOf(beat("a", h, 5*m, "billing+"), beat("b", m, s, "mailer+")), "mailer 1 ready"},
 		"retired":                      {snapshotOf().with(middleware, Mark{Consumer: "billing", Kind: Retired, At: ago(m)}), "billing down 1h0m0s retired"},
 		"started again after retiring": {snapshotOf().with(middleware, Mark{Consumer: "billing", Kind: Retired, At: ago(3 * h)}), "billing down 1h0m0s"},
 	} {

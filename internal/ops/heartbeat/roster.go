@@ -8,8 +8,7 @@ import (
 )
 
 // The roster lists the consumers that some process should run. Unlike a heartbeat, an entry does not expire, so a
-// consumer whose processes have ended stays down until an operator marks it. Earlier versions of the library neither
-// write nor read entries.
+// consumer whose processes have ended stays down until an operator marks it.
 
 // entry is a consumer on the roster, as its latest process ran it.
 type entry struct {

@@ -14,8 +14,8 @@ import (
 // pausePrefix precedes the consumer in the name of a pause's note, which is a row of the upkeep table.
 const pausePrefix = "pause "
 
-// PauseRecord has the fields of inbox.Attribution. It is stored as JSON in the text of a pause's note, which earlier
-// versions leave empty and do not read.
+// PauseRecord has the fields of inbox.Attribution. It is stored as JSON in the text of a pause's note. The note alone
+// pauses the consumer, so a note with an empty text is a pause without a record of who paused.
 type PauseRecord struct {
 	At     time.Time `json:"at"`
 	By     string    `json:"by,omitempty"`

@@ -22,7 +22,7 @@ import (
 //
 // A resolution is stored as a step, which is a named value that is kept with an event, like the result of an
 // inbox.Once. As a step, it needs no migration, costs handled events nothing, and is purged, copied, forgotten and
-// erased with its event by every version.
+// erased with its event like any other step.
 
 // resolutionPrefix begins the name of a step that holds a resolution. The tab keeps the name apart from the printable
 // names of handlers' steps.

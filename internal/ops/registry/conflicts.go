@@ -15,7 +15,7 @@ import (
 // events. The process that registers the consumer finds the conflict, and stores it in the consumer's record, where
 // [Registry.Conflicts] reads it in any process. It is stored as JSON that other versions read.
 type conflict struct {
-	Name    string     `json:"name"` // the warning's name; earlier versions leave it empty
+	Name    string     `json:"name"` // the warning's name; a stored conflict may lack it
 	Problem string     `json:"problem"`
 	Fix     string     `json:"fix"`
 	Noticed store.Time `json:"noticed"`

@@ -145,7 +145,7 @@ func (c *ImportCheck) noteUnknown(name string) {
 // checkSource reports a source that the consumer's deliveries may not have.
 func (c *ImportCheck) checkSource(name string, rec record, source string) {
 	about := subject{consumer: name, aspect: "source", value: source}
-	sample := rec.Sample // nil if an earlier version has written the record
+	sample := rec.Sample // may be nil
 
 	isRight := (rec.TopicIsSource && source == rec.Topic) || (sample != nil && source == sample.Source)
 	if isRight {
@@ -170,7 +170,7 @@ func (c *ImportCheck) checkSource(name string, rec record, source string) {
 			"use the source of a recorded event",
 			name, rec.sourceOrigin(), source)
 	default:
-		c.report(about, Unchecked, "consumer %q runs an earlier version, which records no source: "+
+		c.report(about, Unchecked, "the stored settings of consumer %q name no source: "+
 			"compare %q with a recorded event", name, source)
 	}
 }
@@ -196,7 +196,7 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 
 	about := subject{consumer: name, aspect: "notation", value: string(given)}
 	isUnusual := given.is128Bits() && given != lowerUUID && given != upperULID
-	runsEarlierVersion := known && rec.Sample == nil
+	lacksSample := known && rec.Sample == nil
 
 	switch {
 	case given == expected, c.found[about]: // the notation is right, or was already reported
@@ -207,9 +207,9 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: "+
 			"convert the ids, because they are compared byte by byte",
 			identity.Printable(id), descriptions[given], name, descriptions[expected])
-	case isUnusual && runsEarlierVersion:
-		c.report(about, Unchecked, "id %q is %s, and consumer %q runs an earlier version, "+
-			"which records no spelling: compare it with a recorded event",
+	case isUnusual && lacksSample:
+		c.report(about, Unchecked, "id %q is %s, and the stored settings of consumer %q "+
+			"name no spelling: compare it with a recorded event",
 			identity.Printable(id), descriptions[given], name)
 	}
 }

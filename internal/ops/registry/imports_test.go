@@ -40,7 +40,7 @@ func checkAgainst(rec record) *ImportCheck {
 	return &ImportCheck{stored: map[string]record{"billing": rec}, imported: make(map[string]*importedIDs), found: make(map[subject]bool)}
 }
 
-func TestImportCheckWithTheRecordOfAnEarlierVersion(t *testing.T) {
+func TestImportCheckWithARecordThatHasNoSample(t *testing.T) {
 	t.Parallel()
 
 	byTopic, byMessage := record{Topic: "orders", TopicIsSource: true}, record{Topic: "orders"}

@@ -22,7 +22,7 @@ type record struct {
 	Schema        string     `json:"schema"` // the schema of the service's own tables
 	Recorded      store.Time `json:"recorded"`
 	Conflict      conflict   `json:"conflict,omitzero"` // the latest conflict
-	Sample        *sample    `json:"sample,omitempty"`  // nil if an earlier version wrote the record
+	Sample        *sample    `json:"sample,omitempty"`  // a stored record may lack it
 }
 
 // sample describes the first event of a process, for the check of imports.

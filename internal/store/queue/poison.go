@@ -8,7 +8,7 @@ import (
 )
 
 // PoisonCopy is a dead letter's copy for the poison topic. It is saved as the outputs of a record of its own, so the
-// relay of any version publishes it. See [identity.PoisonCopyOf].
+// relay publishes it like any other outputs. See [identity.PoisonCopyOf].
 type PoisonCopy struct {
 	Event   store.Event
 	Outputs store.Outputs

@@ -180,7 +180,6 @@ func TestASubscriberWithTheCreatePermissionsCreatesAndRecreates(t *testing.T) {
 	v.handle("m")
 }
 
-// Earlier versions did not look up the stream.
 func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing.T) {
 	t.Parallel()
 

@@ -106,8 +106,8 @@ func TestAPullConsumerIsRefused(t *testing.T) {
 	require.ErrorNames(t, err, "pull consumer", s.presetConsumer())
 }
 
-// Earlier versions ignored a durable without a filter, and created their own consumer beside it.
-func TestTheConsumerOfAnEarlierPresetKeepsItsPosition(t *testing.T) {
+// The preset's own consumer wins over a durable without a filter, which the preset would otherwise continue.
+func TestThePresetsConsumerKeepsItsPositionBesideADurable(t *testing.T) {
 	t.Parallel()
 
 	s := newScene(t)

@@ -110,7 +110,7 @@ func TestPartitions(t *testing.T) {
 			events = append(events, eventAt(boundary.Add(-time.Millisecond)), eventAt(boundary))
 		}
 
-		other := db.New(t, consumer) // like an older version of the library
+		other := db.New(t, consumer) // an inbox without the option for partitions
 
 		deliverAll(t, ib, db, events...)
 		deliverAll(t, other, db, events...)

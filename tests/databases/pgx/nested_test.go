@@ -223,7 +223,8 @@ func TestOverlappingTransactionsOfAPoolStayIndependent(t *testing.T) {
 	s.RequireOnce(t, "first")
 }
 
-// pgx would refuse these scripts, but released handlers may rely on them, and they lose no write.
+// pgx would refuse these scripts. The inbox accepts them, because the failure undoes only the nested transaction, so
+// the outer transaction loses no write.
 func TestAFailureOfANestedTransactionAloneSparesItsOuterTransaction(t *testing.T) {
 	t.Parallel()
 

@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The table of outputs is nearly empty most of the time, so its statistics know neither the rows of earlier versions nor the backlog
-// of a broker's outage.
+// The table of outputs is nearly empty most of the time, so its statistics know neither the rows without a stamp nor
+// the backlog of a broker's outage.
 func TestLookupsOfOutputs(t *testing.T) {
 	t.Parallel()
 
@@ -92,7 +92,7 @@ func freezeStatistics(t *testing.T, db *testdb.DB, isAnalyzed bool) {
 	}
 }
 
-// addOutputs adds 2,000 events. The outputs of every second event wait, and the other outputs are of an earlier version.
+// addOutputs adds 2,000 events. The outputs of every second event wait, and the other outputs have no stamp.
 func addOutputs(t *testing.T, db *testdb.DB) {
 	t.Helper()
 

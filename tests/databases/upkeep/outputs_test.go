@@ -167,10 +167,10 @@ func TestOutputStatements(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.All, "delete a row only with its stamp", func(t *testing.T, db *testdb.DB) {
-		ids := []string{"same", "other", "none", "older version"}
+		ids := []string{"same", "other", "none", "no stamp"}
 		o := openOutputs(t, db, ids...)
 		db.Exec(t, o.Engine.Fill(o.Tables,
-			`INSERT INTO {outputs} ("key", messages) SELECT "key", 'a' FROM {ledger} WHERE event_id = 'older version'`))
+			`INSERT INTO {outputs} ("key", messages) SELECT "key", 'a' FROM {ledger} WHERE event_id = 'no stamp'`))
 
 		for _, id := range ids[:3] {
 			o.store(t, id, store.Outputs{Encoded: []byte("a"), Stamp: stamp, Waits: true})
@@ -178,7 +178,7 @@ func TestOutputStatements(t *testing.T) {
 
 		require.OK(t, o.Write(t.Context(), func(tx *store.Tx) error {
 			return o.Ledger.DeleteOutputs(t.Context(), tx, []store.OutputsID{
-				{Key: keyOf("same"), Stamp: stamp}, {Key: keyOf("other"), Stamp: otherStamp}, {Key: keyOf("none")}, {Key: keyOf("older version")},
+				{Key: keyOf("same"), Stamp: stamp}, {Key: keyOf("other"), Stamp: otherStamp}, {Key: keyOf("none")}, {Key: keyOf("no stamp")},
 			})
 		}))
 
@@ -203,7 +203,7 @@ func TestOutputStatements(t *testing.T) {
 		all := db.WaitingOutputs(t)
 		require.Equal(t, "rows", len(all), len(ids))
 
-		// As for a moment after an older version has emptied a partition.
+		// A row of outputs whose record is gone.
 		db.Exec(t, "DELETE FROM "+db.Table("inbox")+" WHERE event_id = $1", all[1].Event.ID)
 		all = slices.Delete(all, 1, 2)
 

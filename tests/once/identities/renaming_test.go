@@ -121,7 +121,7 @@ func TestErasingAndForgettingDuringARenaming(t *testing.T) {
 		db.RequireOnce(t, "e1", "forgotten as billing")
 	})
 
-	// Two consumers stand in for an earlier version of the library, which did not link the two records.
+	// Two separate consumers write the two records, so that no link joins them.
 	testdb.ForEach(t, engines, "an event with two unlinked records", func(t *testing.T, db *testdb.DB) {
 		newService(t, db, fixture.Consumer("billing")).deliver(t, newMessage("e1", ""))
 		newService(t, db, fixture.Consumer("invoicing")).deliver(t, newMessage("e1", ""))

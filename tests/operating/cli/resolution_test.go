@@ -242,7 +242,7 @@ func TestAPause(t *testing.T) {
 		out, _ = s.run(t, done, "status", "--json")
 		requireHas(t, out, `"paused":["billing"]`, `"pauses":{"billing":{"at":"2`, `"by":"bob"}`)
 
-		db.Exec(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = NULL WHERE duty = 'pause billing'") // as an earlier version does
+		db.Exec(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = NULL WHERE duty = 'pause billing'") // a pause without a record of who paused
 		out, _ = s.run(t, done, "status", "--json")
 		requireHas(t, out, `"paused":["billing"]`, `"pauses":{}`)
 

@@ -60,7 +60,7 @@ func TestSchemaFiles(t *testing.T) {
 			first, later, _ := strings.Cut(stdout, "\n")
 			require.Equal(t, "first file", filepath.Base(first), "042_"+db.Inbox()+"_v1"+own.extension)
 
-			for path := range strings.Lines(later) { // as if an earlier release had written the files
+			for path := range strings.Lines(later) { // leaves a folder that lacks the later versions
 				require.OK(t, os.Remove(strings.TrimSpace(path)))
 			}
 

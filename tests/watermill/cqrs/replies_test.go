@@ -11,8 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// replies is the Publisher of a request-reply backend. It sends answers after the commit. Services copied this
-// type from the manual before cqrsinbox.Replies existed, so it must keep working.
+// replies is the Publisher of a request-reply backend. It sends answers after the commit. It stands for a service's own
+// type in place of cqrsinbox.Replies, and uses only the public API.
 type replies struct {
 	message.Publisher
 	isAnswer func(err error) bool // whether to answer with a handler's error, instead of trying the command again
