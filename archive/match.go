@@ -31,8 +31,8 @@ type matcher struct {
 	timesKnown bool
 
 	keys map[inbox.Key]bool // the set of Query.Keys, or nil if Keys is nil
-	// untimedHashes has the hashes of the queried keys that contain no time. Early versions of the library may have
-	// archived the same events under keys that do contain a time, see hasLegacyKey. Only the hash is the same in both.
+	// untimedHashes has the hashes of the queried keys that contain no time. An archive may hold the same events under
+	// legacy keys that do contain a time, see hasLegacyKey. Only the hash is the same in both.
 	untimedHashes map[[10]byte]bool
 
 	// isEvent says that consumer, source and id are all set, so the query names one event. The event's key equals
@@ -175,9 +175,9 @@ func hashIn(key inbox.Key) [10]byte {
 	return [10]byte(key[6:])
 }
 
-// hasLegacyKey reports whether a row's key may contain a time that [inbox.KeyOf] no longer puts into keys. Early
-// versions of the library accepted implausible times (before November 2004 or after May 2109). They also mistook an id
-// of 26 digits for a ULID, and read a time from its first digits.
+// hasLegacyKey reports whether a row's key may contain a time that [inbox.KeyOf] does not put into keys. A key of the
+// legacy format can contain an implausible time (before November 2004 or after May 2109). It also treats an id of 26
+// digits as a ULID, and takes a time from its first digits.
 func hasLegacyKey(e *inbox.Entry) bool {
 	at := e.Key.Time()
 	if at.IsZero() {

@@ -12,8 +12,8 @@ import (
 // by its migration versions, and makes claims find the records that a converted database has under former keys.
 // Those keys come from the legacy format or its conversion, and have nothing to do with inbox.WithFormerIdentity.
 
-// LastLegacyVersion is the last migration version that the legacy format of the tables recorded. The current format
-// began again at 1 and then skipped to 7, so the versions 2 to 6 occur only in tables that had the legacy format.
+// LastLegacyVersion is the last migration version that the legacy format of the tables recorded. The current format has
+// version 1 and continues at 7, so the versions 2 to 6 occur only in tables that had the legacy format.
 const LastLegacyVersion = 6
 
 // IsLegacyVersion reports whether only the legacy format has recorded a version.

@@ -11,7 +11,7 @@ import (
 // Record is an entry in the history of a stored message. inbox.HistoryRecord documents its fields.
 //
 // Records follow the encoded message, each as length-prefixed JSON. So the history is copied and deleted with its
-// message, a record can be appended without reading the message, and versions that keep no history ignore it.
+// message, a record can be appended without reading the message, and a reader of the message alone ignores it.
 type Record struct {
 	At       time.Time     `json:"at"`
 	Kind     Kind          `json:"kind"`
