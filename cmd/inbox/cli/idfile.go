@@ -53,8 +53,11 @@ const (
 )
 
 func (r *idReader) read(file io.Reader) error {
-	text, head, err := peekText(file)
-	if err != nil {
+	decoder := transform.Chain(textunicode.BOMOverride(transform.Nop), new(lineEnds))
+	text := bufio.NewReaderSize(transform.NewReader(file, decoder), headBytes)
+
+	head, err := text.Peek(headBytes)
+	if err != nil && err != io.EOF {
 		return err
 	}
 
@@ -81,29 +84,6 @@ func (r *idReader) read(file io.Reader) error {
 	}
 
 	return r.readRows(newCSVReader(text, delimiter), headerLine)
-}
-
-// peekText decodes a file according to its byte order mark and its line ends, and returns its beginning without consuming it.
-func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
-	text, head, err = peek(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)))
-
-	// In a file whose lines end in LF, a lone CR is part of a cell.
-	firstLine, _, _ := strings.Cut(string(head), "\n")
-	if err == nil && strings.Contains(strings.TrimSpace(firstLine), "\r") {
-		return peek(transform.NewReader(text, new(lineEnds)))
-	}
-
-	return text, head, err
-}
-
-func peek(decoded io.Reader) (text *bufio.Reader, head []byte, err error) {
-	text = bufio.NewReaderSize(decoded, headBytes)
-	head, err = text.Peek(headBytes)
-	if err == io.EOF {
-		err = nil
-	}
-
-	return text, head, err
 }
 
 // findHeader looks for the line that names the id column, and sets r.header and r.column from it. It returns the line's

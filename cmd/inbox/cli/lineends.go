@@ -1,11 +1,21 @@
 package cli
 
-import "golang.org/x/text/transform"
+import (
+	"strings"
 
-// lineEnds turns a lone CR into LF, as Excel's "CSV (Macintosh)" needs. It leaves a CR between quotes, which is data.
-type lineEnds struct{ isQuoted bool }
+	"golang.org/x/text/transform"
+)
 
-func (l *lineEnds) Reset() { l.isQuoted = false }
+// lineEnds turns a lone CR into LF, as Excel's "CSV (Macintosh)" needs. It leaves a CR in a quoted cell, which is data.
+//
+// Only a quote at the start of a cell opens a quoted cell. Otherwise a stray quote, as in the title `5" disks`, would
+// hide the line ends that follow it.
+type lineEnds struct {
+	isQuoted bool
+	hasText  bool // whether the current cell has text outside quotes
+}
+
+func (l *lineEnds) Reset() { *l = lineEnds{} }
 
 func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	for i, b := range src {
@@ -14,8 +24,6 @@ func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, er
 		switch {
 		case i == len(dst):
 			return i, i, transform.ErrShortDst
-		case b == '"':
-			l.isQuoted = !l.isQuoted
 		case b != '\r', l.isQuoted:
 		case isLast && !atEOF: // an LF may follow
 			return i, i, transform.ErrShortSrc
@@ -23,8 +31,23 @@ func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, er
 			b = '\n'
 		}
 
+		l.trackQuotes(b)
 		dst[i] = b
 	}
 
 	return len(src), len(src), nil
+}
+
+// trackQuotes notes whether the byte after b is in a quoted cell. Every delimiter ends a cell, because the file's
+// delimiter is not known yet.
+func (l *lineEnds) trackQuotes(b byte) {
+	switch {
+	case b == '"' && !l.hasText: // an escaped quote is doubled, so it closes the cell and opens it again
+		l.isQuoted = !l.isQuoted
+	case l.isQuoted, b == ' ': // spaces may precede the opening quote
+	case b == '\n', strings.IndexByte(delimiters, b) >= 0:
+		l.hasText = false
+	default:
+		l.hasText = true
+	}
 }

@@ -116,7 +116,7 @@ func TestImport(t *testing.T) {
 			"\xff\xfea\x00\n\x000\x000\x007\x00", // UTF-16
 			"event_id\na\nevent_id\n007\n",
 			"a\r007",
-			"event_id\tamount\na\tone\rline\n007\t\n",
+			"event_id\tamount\na\t\"one\rline\"\r007\t\n",
 			"Amount,Event ID\r\"two\nlines\",a\r,007\r",
 			"[{\"event_id\":\"a\"},\n{\"event_id\":\"007\"}]\n", // sqlite3 -json
 			`{"id":"a"} {"id":"007"}`,
