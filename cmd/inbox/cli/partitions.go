@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
@@ -54,5 +55,5 @@ func partitionRow(p inbox.Partition) []string {
 		state = "empty"
 	}
 
-	return []string{p.Name, until, fmt.Sprint(p.Rows), formatBytes(p.Bytes), state}
+	return []string{p.Name, until, fmt.Sprint(p.Rows), humanize.Bytes(uint64(p.Bytes)), state}
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
@@ -31,7 +33,8 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, watchi
 	a.writeProcesses(&b, health.Processes)
 	b.WriteString("\n")
 	a.writeUpkeep(&b, health.Stats.Upkeep)
-	fmt.Fprintf(&b, "\n%s in tables, %d partitions\n", formatBytes(health.Stats.Bytes), health.Stats.Partitions)
+	size := humanize.Bytes(uint64(health.Stats.Bytes))
+	fmt.Fprintf(&b, "\n%s in tables, %d partitions\n", size, health.Stats.Partitions)
 
 	return a.print(b.String())
 }

@@ -50,23 +50,6 @@ func durationOrDash(d time.Duration) string {
 	return formatDuration(d)
 }
 
-func formatBytes(bytes int64) string {
-	const unit = 1000
-
-	value := float64(bytes)
-	units := "BkMGTP"
-	for value >= unit && len(units) > 1 {
-		value /= unit
-		units = units[1:]
-	}
-
-	if units[0] == 'B' {
-		return fmt.Sprintf("%d B", bytes)
-	}
-
-	return fmt.Sprintf("%.1f %cB", value, units[0])
-}
-
 // formatCount marks a lower bound with a plus sign.
 func formatCount(n int64, atLeast bool) string {
 	if atLeast && n > 0 {
