@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
-	github.com/watermill-inbox/inbox v0.0.0-20270104173027-8122082d5a60
+	github.com/watermill-inbox/inbox v0.0.0-20270104211049-0fbbbbbc8d9e
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.46.1
 )
