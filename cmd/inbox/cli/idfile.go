@@ -207,13 +207,17 @@ func (r *idReader) checkRow(cells []string) error {
 	columns := max(len(r.header), 1)
 	extraCells := cells[min(len(cells), columns):]
 	surplus := !isBlank(strings.Join(extraCells, ""))
+	missingColumns := r.header[min(len(cells), len(r.header)):]
+	isShort := !isBlank(strings.Join(missingColumns, "")) // as is a part of a row that a line end in a cell has split
 
 	switch {
 	case r.header == nil && (surplus || strings.ContainsAny(cells[0], delimiters+" ")):
 		return errors.New("this is not a single id: put a header such as event_id above the ids " +
 			"(inbox import also takes --column, and --where to select the finished events)")
-	case surplus || len(cells) <= r.column:
-		return fmt.Errorf("the row has %d cells, but the header has %d", len(cells), len(r.header))
+	case surplus || isShort || len(cells) <= r.column:
+		return fmt.Errorf("the row has %d cells, but the header has %d: "+
+			"give each row all cells, and quote a cell that contains a line end or the delimiter",
+			len(cells), len(r.header))
 	}
 
 	id := cells[r.column]

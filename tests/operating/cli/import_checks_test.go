@@ -177,7 +177,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 			"event_id,status\n1,pending\n2,pending":          {"line 2", "status"},
 			"event_id,\n1,failed":                            {"line 2", `"2"`},
 			"event_id\tprocessed_at\n1\t2025-05-01\n2\t\\N":  {"line 3", "processed_at"},
-			"event_id,processed_at\n1,2025-05-01\n2":         {"line 3", "processed_at"},
+			"event_id,processed_at\n1,2025-05-01\n2,":        {"line 3", "processed_at"},
 			"event_id,processed\n1,2025-05-01\n2,0001-01-01": {"line 3", "processed"},
 		} {
 			s.refuses(t, usage, importing(writeFile(t, text), "--force"), append(words, "--where", "--ignore")...)
