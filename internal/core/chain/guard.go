@@ -24,7 +24,7 @@ var insideWarnings = map[Parts]advice.Warning{
 	PoisonQueue:  advice.PoisonQueueInside,
 	IgnoreErrors: advice.IgnoreErrorsInside,
 	Unknown:      advice.UnknownInside,
-	Deduplicator: advice.Deduplicator,
+	Deduplicator: advice.Deduplicator.Warning,
 	PoolWrite:    advice.PoolWrite,
 	OuterTx:      advice.OuterTx,
 }
@@ -64,7 +64,7 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 
 	outside := readStack()
 	if outside.parts.Has(Deduplicator) {
-		g.warn(msg, advice.Deduplicator)
+		g.warn(msg, advice.Deduplicator.Warning) // a router with the plugin does not get this far
 	}
 
 	if timesOutInOutage(msg, outside) {

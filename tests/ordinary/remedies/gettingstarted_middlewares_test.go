@@ -75,15 +75,15 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		want:    allOnce + ", 8 sent",
 	}, {
 		name:    "removing Deduplicator",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"`Deduplicator` | never"},
+		page:    "docs/warnings.md",
+		quotes:  []string{"remove Deduplicator"},
 		run:     guideDeduplicator,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "removing InstantAck",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"`InstantAck` | never"},
+		page:    "docs/warnings.md",
+		quotes:  []string{"remove InstantAck"},
 		run:     guideInstantAck,
 		problem: "0 effects",
 		want:    "8 effects",
@@ -278,12 +278,17 @@ func (k *guideSeenKeys) IsDuplicate(_ context.Context, key string) (bool, error)
 	return seen, nil
 }
 
+// unnoticed wraps a middleware, so that the start does not refuse it.
+func unnoticed(m message.HandlerMiddleware) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc { return m(h) }
+}
+
 func guideDeduplicator(_ *testing.T, s *shop) string {
 	s.open()
 
 	if !s.follows {
 		deduplicator := &middleware.Deduplicator{Repository: new(guideSeenKeys), Timeout: time.Minute}
-		guideInsert(s, deduplicator.Middleware, true)
+		guideInsert(s, unnoticed(deduplicator.Middleware), true)
 	}
 
 	return guideDay(s, s.charge)
@@ -293,7 +298,7 @@ func guideInstantAck(t *testing.T, s *shop) string {
 	s.open()
 
 	if !s.follows {
-		guideInsert(s, middleware.InstantAck, true)
+		guideInsert(s, unnoticed(middleware.InstantAck), true)
 	}
 
 	stop := s.start(s.charge)

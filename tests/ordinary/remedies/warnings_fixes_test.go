@@ -159,7 +159,7 @@ func nameBothSubscriptions(t *testing.T, s *shop) string {
 func republishAfterRemovingInstantAck(t *testing.T, s *shop) string {
 	old := newShop(t, s.db, false)
 	old.open()
-	old.middlewares = []message.HandlerMiddleware{middleware.InstantAck, old.ib.Middleware}
+	old.middlewares = []message.HandlerMiddleware{unnoticed(middleware.InstantAck), old.ib.Middleware}
 
 	return s.republishOrderLostBy(old, old.charge, "already-acked")
 }
@@ -195,7 +195,7 @@ func forgetAnOrderAckedUnderSubscriber(t *testing.T, s *shop) string {
 	old := newShop(t, s.db, false)
 	old.open()
 	queue := old.subscribeAsConsumer("billing", "invoice")
-	old.middlewares = []message.HandlerMiddleware{middleware.InstantAck, old.ib.Middleware}
+	old.middlewares = []message.HandlerMiddleware{unnoticed(middleware.InstantAck), old.ib.Middleware}
 	stop := old.run()
 	queue.Deliver(t, order.Copy())
 	old.awaitWarning("already-acked")

@@ -1,0 +1,134 @@
+package refuse
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// The names of the middlewares that lose events. The core does not import their package, which has dependencies.
+const (
+	watermillMiddleware = "github.com/ThreeDotsLabs/watermill/message/router/middleware."
+	instantAck          = watermillMiddleware + "InstantAck"
+	deduplicator        = watermillMiddleware + "(*Deduplicator).Middleware-fm"
+)
+
+// Start refuses the settings of Watermill's routers and clients that lose events. It returns each refusal, and also
+// logs it, because `go router.Run(ctx)` drops the error.
+type Start struct {
+	Advice *advice.Log
+	// IsExcluded reports whether the inbox passes the messages of a handler through.
+	IsExcluded func(handler string) bool
+	// Dispatches reports whether sub is a subscriber of the inbox, and whether its handler has a transaction of its own
+	// inside all middlewares.
+	Dispatches func(sub message.Subscriber) (stores, isWrapped bool)
+	// HasOutbox says that returned messages go to an outbox instead of the router's publisher.
+	HasOutbox bool
+
+	// The function names of inbox.Middleware, and of inbox.PlainOnly around that middleware.
+	Middleware, PlainMiddleware string
+}
+
+// Subscriber checks the broker's subscriber of a handler.
+func (s *Start) Subscriber(handler string, sub message.Subscriber) error {
+	switch {
+	case inspect.AcksByItself(sub):
+		return s.refuse(advice.AutomaticAck, "handler", handler)
+	case inspect.AcksWholeBatches(sub):
+		return s.refuse(advice.BatchedQueue, "handler", handler)
+	default:
+		return nil
+	}
+}
+
+// Publisher checks the broker's publisher inside an inbox.Publisher.
+func (s *Start) Publisher(name string, pub message.Publisher) error {
+	if !inspect.SkipsConfirmations(pub) {
+		return nil
+	}
+
+	return s.refuse(advice.UnconfirmedPublisher, "publisher", name)
+}
+
+// HandlerPublisher checks the publisher of a handler's returned messages.
+func (s *Start) HandlerPublisher(handler string, pub message.Publisher) error {
+	if s.HasOutbox || s.IsExcluded(handler) || !inspect.SkipsConfirmations(pub) {
+		return nil
+	}
+
+	return s.refuse(advice.UnconfirmedPublisher, "handler", handler)
+}
+
+// Router checks each handler that runs under the inbox before the router starts it. A plugin of the router calls it.
+func (s *Start) Router(r *message.Router) {
+	inspect.OnStart(r, func(handlers []inspect.Handler) error {
+		var errs []error
+
+		for _, h := range handlers {
+			errs = append(errs, s.handler(h))
+		}
+
+		if err := errors.Join(errs...); err != nil {
+			return fmt.Errorf("inbox: %w", err)
+		}
+
+		return nil
+	})
+}
+
+func (s *Start) handler(h inspect.Handler) error {
+	outside, isUnderInbox := s.middlewaresOutside(h)
+	if !isUnderInbox {
+		return nil
+	}
+
+	errs := []error{s.Subscriber(h.Name, h.Subscriber), s.HandlerPublisher(h.Name, h.Publisher)}
+
+	if slices.Contains(outside, instantAck) {
+		errs = append(errs, s.refuse(advice.AlreadyAcked, "handler", h.Name))
+	}
+
+	if slices.Contains(h.Middlewares, deduplicator) {
+		errs = append(errs, s.refuse(advice.Deduplicator, "handler", h.Name))
+	}
+
+	return errors.Join(errs...)
+}
+
+// middlewaresOutside returns the middlewares that run in front of a handler's transaction.
+func (s *Start) middlewaresOutside(h inspect.Handler) (outside []string, isUnderInbox bool) {
+	stores, isWrapped := s.Dispatches(h.Subscriber)
+
+	position := slices.IndexFunc(h.Middlewares, func(name string) bool {
+		return name == s.Middleware || (name == s.PlainMiddleware && !stores)
+	})
+
+	switch {
+	case s.IsExcluded(h.Name):
+		return nil, false
+	case position >= 0 && !isWrapped:
+		return h.Middlewares[:position], true
+	default:
+		return h.Middlewares, stores
+	}
+}
+
+// refuse returns and logs the refusal of a handler or a publisher, unless the program has waived it.
+func (s *Start) refuse(rule advice.Refusal, kind, name string) error {
+	if s.Advice.Waives(rule) {
+		return nil
+	}
+
+	name = identity.Printable(name)
+	s.Advice.WarnAlways(rule.Warning, fmt.Errorf("the %s cannot start. %s", kind, rule.Waiver()),
+		watermill.LogFields{kind: name})
+
+	return fmt.Errorf("%s %q cannot start: %w", kind, name, &Error{Rule: rule})
+}

@@ -1,0 +1,211 @@
+package start_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// unusedKeys is Deduplicator's storage, without the goroutine of the default.
+type unusedKeys struct{}
+
+func (unusedKeys) IsDuplicate(context.Context, string) (bool, error) { return false, nil }
+
+func TestTheMiddlewaresOfAHandler(t *testing.T) {
+	t.Parallel()
+
+	type chain = []message.HandlerMiddleware
+
+	const plain, addHandler, subscriber = "Middleware", "AddHandler", "Subscriber"
+
+	var (
+		ack         = middleware.InstantAck
+		deduplicate = (&middleware.Deduplicator{Repository: unusedKeys{}}).Middleware
+		fixes       = map[string]string{"already-acked": "remove InstantAck", "deduplicator": "remove Deduplicator"}
+	)
+
+	for name, c := range map[string]struct {
+		mode    string
+		chains  func(inboxed message.HandlerMiddleware) (router, handler chain)
+		opts    []inbox.Option
+		refusal string
+	}{
+		"InstantAck in front": {
+			mode: plain, refusal: "already-acked",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ack, ib}, nil },
+		},
+		"InstantAck in front of the handler's own inbox": {
+			mode: plain, refusal: "already-acked",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ack}, chain{ib} },
+		},
+		"InstantAck in front of PlainOnly": {
+			mode: plain, refusal: "already-acked",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ack, inbox.PlainOnly(ib)}, nil },
+		},
+		"InstantAck inside": {
+			mode:   plain,
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ib}, chain{ack} },
+		},
+		"InstantAck behind the middleware that AddHandler ignores": {
+			mode: addHandler, refusal: "already-acked",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ib, ack}, nil },
+		},
+		"InstantAck behind the middleware that a Subscriber skips": {
+			mode: subscriber, refusal: "already-acked",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{inbox.PlainOnly(ib), ack}, nil },
+		},
+		"Deduplicator in front": {
+			mode: plain, refusal: "deduplicator",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{deduplicate, ib}, nil },
+		},
+		"Deduplicator inside": {
+			mode: plain, refusal: "deduplicator",
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ib}, chain{deduplicate} },
+		},
+		"Deduplicator beside a Subscriber": {
+			mode: subscriber, refusal: "deduplicator",
+			chains: func(message.HandlerMiddleware) (_, _ chain) { return nil, chain{deduplicate} },
+		},
+		"both without the inbox": {
+			mode:   plain,
+			chains: func(message.HandlerMiddleware) (_, _ chain) { return chain{ack, deduplicate}, nil },
+		},
+		"both beside PlainOnly of another middleware": {
+			mode: plain,
+			chains: func(message.HandlerMiddleware) (_, _ chain) {
+				return chain{ack, deduplicate, inbox.PlainOnly(middleware.Recoverer)}, nil
+			},
+		},
+		"both on an excluded handler": {
+			mode: plain, opts: []inbox.Option{inbox.WithoutHandlers("billing")},
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ack, deduplicate, ib}, nil },
+		},
+		"both waived": {
+			mode: plain, opts: []inbox.Option{inbox.WithoutWarnings("already-acked", "deduplicator")},
+			chains: func(ib message.HandlerMiddleware) (_, _ chain) { return chain{ack, deduplicate, ib}, nil },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newService(t, c.opts...)
+			ofRouter, ofHandler := c.chains(s.Inbox.Middleware)
+			s.router.AddMiddleware(ofRouter...)
+
+			var (
+				sub     message.Subscriber = running.NewBroker()
+				handler *message.Handler
+				err     error
+			)
+
+			if c.mode == subscriber {
+				sub, err = s.Inbox.Subscriber("billing", sub)
+				require.OK(t, err)
+			}
+
+			if c.mode == addHandler {
+				handler, err = s.Inbox.AddConsumerHandler(s.router, "billing", "orders", sub, s.charge)
+				require.OK(t, err)
+			} else {
+				handler = s.router.AddConsumerHandler("billing", "orders", sub, s.charge)
+			}
+
+			handler.AddMiddleware(ofHandler...)
+
+			if c.refusal == "" {
+				s.requireStarts(t)
+			} else {
+				s.requireRefused(t, s.start(t), `handler "billing"`, c.refusal, fixes[c.refusal])
+			}
+		})
+	}
+}
+
+func TestAnotherHandlersMiddlewaresAreNotRefused(t *testing.T) {
+	t.Parallel()
+
+	s, orders := newService(t), running.NewBroker()
+	s.router.AddConsumerHandler("metrics", "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck)
+	s.addBilling("orders", orders)
+	s.requireStarts(t)
+
+	orders.DeliverIDs(t, "e1")
+	s.AwaitEffects(t, "e1")
+}
+
+func TestARefusedRouterStartsNoHandler(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t)
+	sound := make([]*message.Handler, 20) // the router starts its handlers in a random order
+
+	for i := range sound {
+		sound[i] = s.router.AddConsumerHandler(fmt.Sprint("sound ", i), "orders", running.NewBroker(), s.charge)
+	}
+
+	for _, name := range []string{"billing", "mailer"} {
+		s.router.AddConsumerHandler(name, "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck, s.Inbox.Middleware)
+	}
+
+	require.ErrorNames(t, s.start(t), `handler "billing" cannot start`, `handler "mailer" cannot start`)
+
+	for _, handler := range sound {
+		select {
+		case <-handler.Started():
+			t.Fatal("a handler has started")
+		default:
+		}
+	}
+}
+
+func TestAHandlerThatIsAddedLaterIsChecked(t *testing.T) {
+	t.Parallel()
+
+	// The router of a refused handler waits for it in Close, so this router has a short limit.
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 1}, nil)
+	require.OK(t, err)
+
+	s := newService(t)
+	s.router = router
+	router.AddPlugin(s.Inbox.Plugin)
+	s.addBilling("orders", running.NewBroker())
+
+	go func() { _ = router.Run(context.Background()) }()
+
+	require.Await(t, "the router to run", router.Running())
+	t.Cleanup(func() { _ = router.Close() })
+
+	router.AddConsumerHandler("mailer", "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck, s.Inbox.Middleware)
+	s.requireRefused(t, router.RunHandlers(t.Context()), `handler "mailer"`, "already-acked", "remove InstantAck")
+}
+
+// BenchmarkStart shows the cost of the checks for each handler.
+func BenchmarkStart(b *testing.B) {
+	for _, handlers := range []int{30, 300} {
+		b.Run(fmt.Sprint(handlers), func(b *testing.B) {
+			ib := testdb.Open(b, testdb.SQLite).New(b)
+
+			for b.Loop() {
+				router := running.NewRouter(b)
+				router.AddPlugin(ib.Plugin)
+
+				for i := range handlers {
+					router.AddConsumerHandler(fmt.Sprint(i), "orders", running.NewBroker(), func(*message.Message) error { return nil }).
+						AddMiddleware(ib.Middleware)
+				}
+
+				running.Run(b, router)()
+			}
+
+			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N*handlers), "µs/handler")
+		})
+	}
+}
