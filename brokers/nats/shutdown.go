@@ -68,9 +68,10 @@ func (c *consumer) receiveInTransit() {
 	}
 
 	// The server answers a flush before it has processed the last acks, each of which makes it send another message.
+	// Messages that another subscriber has just returned come in a burst after returnDelay, so wait for them as well.
 	deadline := time.Now().Add(flushTimeout)
 	c.awaitPause(deadline)
-	time.Sleep(ackProcessing)
+	time.Sleep(returnDelay + ackProcessing)
 	c.awaitPause(deadline)
 }
 

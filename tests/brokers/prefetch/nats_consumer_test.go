@@ -2,6 +2,7 @@ package prefetch_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -196,33 +197,60 @@ func TestMessagesOfAKeyThatAServiceGivesBackComeInTheirOrder(t *testing.T) {
 }
 
 // The client drops what it has received when its subscription ends, and the server gives it out again only after AckWait.
-// Until then, nobody got anything if that was as much as MaxAckPending.
+// Until then, nobody gets anything if that is as much as MaxAckPending.
+//
+// Each subscription ends only when the server has sent all that it may. What a busy server sends at the very moment of
+// the unsubscription reaches nobody.
 func TestWhatWasOnItsWayAtTheEndIsGivenBack(t *testing.T) {
 	t.Parallel()
 
+	const maxAckPending = 1000
+
 	r := newRoute(t, "nats", address(t, "nats"))
-	w := newWorkInMemory(t)
-	w.expect(ids("m", 2000)...)
-	r.publish(w.ids...)
+	all := ids("m", 2000)
+	r.publish(all...)
 
-	start := func() (stop func()) {
-		t.Helper()
+	config := natsConfig(r.addr, natsgo.AckWait(time.Hour), natsgo.MaxAckPending(maxAckPending))
+	acked := map[string]bool{}
+	deliveries := 0
 
-		sub, err := nats.NewSubscriber(natsConfig(r.addr, natsgo.AckWait(time.Hour)), nil)
+	for _, count := range []int{1, 100, 400} {
+		passes := make(chan struct{}, count) // the other messages stay in the client
+		slow := config
+		slow.Unmarshaler = late{&wmnats.NATSMarshaler{}, passes}
+
+		sub, err := nats.NewSubscriber(slow, nil)
 		require.OK(t, err)
 
-		return w.start(sub, r.topic, nil)
+		messages := messagesOf(t, sub, r.topic)
+
+		for range count {
+			passes <- struct{}{}
+
+			msg := require.Await(t, "a message", messages)
+			require.Equal(t, "acked before", acked[msg.UUID], false)
+			acked[msg.UUID] = true
+			msg.Ack()
+		}
+
+		deliveries += maxAckPending + count // each ack makes room for another message
+		require.Eventually(t, "the server has sent all that it may", func() bool {
+			return r.consumer(t).Delivered.Consumer == uint64(deliveries)
+		})
+
+		time.AfterFunc(time.Second/2, func() { close(passes) }) // Close has to wait for them
+		require.OK(t, sub.Close())
 	}
 
-	for _, done := range []int{1, 100, 500} {
-		stop := start()
-		w.awaitDoneCount(done)
-		stop()
-	}
+	sub, err := nats.NewSubscriber(config, nil)
+	require.OK(t, err)
 
-	start()
+	w := newWorkInMemory(t)
+	w.expect(slices.DeleteFunc(all, func(id string) bool { return acked[id] })...)
+	w.start(sub, r.topic, nil)
 	w.awaitDone()
 	w.requireOnce()
+	require.Equal(t, "handled events", w.doneCount(), len(w.ids))
 }
 
 // counting is an unmarshaler that counts what arrives.
@@ -232,6 +260,39 @@ func (c counting) Unmarshal(*natsgo.Msg) (*message.Message, error) {
 	c.Add(1)
 
 	return message.NewMessage("", nil), nil
+}
+
+// A subscriber gives messages back with a delay of 100 ms, and the server takes a little longer. A subscriber that stops
+// next must not unsubscribe just then. A busy server may be later still, so the test tries again.
+func TestWhatWasGivenBackJustBeforeTheEndIsStillReceived(t *testing.T) {
+	t.Parallel()
+
+	const due = 160 * time.Millisecond
+
+	require.Eventually(t, "the closing subscriber receives the message", func() bool {
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.publish("m")
+
+		previous, err := r.jetStream(t).QueueSubscribeSync(r.topic, "billing", natsgo.AckWait(time.Hour))
+		require.OK(t, err)
+
+		msg, err := previous.NextMsg(require.Patience)
+		require.OK(t, err)
+		require.OK(t, previous.AutoUnsubscribe(0)) // keeps the consumer
+
+		arrived := counting{new(atomic.Int64)}
+		config := natsConfig(r.addr)
+		config.Unmarshaler = arrived
+
+		sub, err := nats.NewSubscriber(config, nil)
+		require.OK(t, err)
+		messagesOf(t, sub, r.topic)
+
+		require.OK(t, msg.NakWithDelay(due))
+		require.OK(t, sub.Close())
+
+		return arrived.Load() > 0
+	})
 }
 
 // Each message that came again was once compared with all that were there.
