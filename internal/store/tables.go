@@ -27,6 +27,9 @@ var (
 	laterSuffixes = []string{"blocking", "fingerprints", "forgotten", "waiting", "since", "published"}
 )
 
+// DefaultTable is the name of the ledger without inbox.WithTable.
+const DefaultTable = "inbox"
+
 // ParseTables returns the tables for the name of a ledger, as given to inbox.WithTable.
 func ParseTables(name string) (Tables, error) {
 	parts := tableName.FindStringSubmatch(name)

@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"context"
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
@@ -21,7 +24,8 @@ func (a *app) mark() *cobra.Command {
   scales-to-zero  its processes run only when there is work
   none            removes the mark
 A mark does not affect the handling of events. Stored events that wait for too
-long still raise an alarm.`,
+long still raise an alarm. A retired consumer's retention and archive no longer
+keep the table's old rows from being deleted.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			consumer := trimLineEnd(args[0])
@@ -37,15 +41,12 @@ long still raise an alarm.`,
 				return err
 			}
 
-			health, err := ib.Health(c.Context(), defaultTolerance)
+			known, err := markable(c.Context(), ib)
 			if err != nil {
 				return err
 			}
 
-			isListed := healthOf(health, consumer).Consumer != ""
-			if !isListed {
-				known := convertAll(health.Consumers, func(c inbox.ConsumerHealth) string { return c.Consumer })
-
+			if !slices.Contains(known, consumer) {
 				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
 			}
 
@@ -59,4 +60,19 @@ long still raise an alarm.`,
 	a.addReasonFlag(c, "a `text` that inbox status shows with the mark")
 
 	return c
+}
+
+// markable returns the consumers of inbox status, and also the consumers that have left it but still have a retention.
+func markable(ctx context.Context, ib *inbox.Inbox) ([]string, error) {
+	health, err := ib.Health(ctx, defaultTolerance)
+	if err != nil {
+		return nil, err
+	}
+
+	names, err := ib.Consumers(ctx)
+	for _, c := range health.Consumers {
+		names = append(names, c.Consumer)
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(names))), err
 }

@@ -52,6 +52,22 @@ func OnStart(r *message.Router, check func([]Handler) error) {
 	})
 }
 
+// CountPlugins returns how many plugins of a router have a function name. A plugin of the router may call it.
+func CountPlugins(r *message.Router, name string) (count int) {
+	plugins := field(reflect.ValueOf(r), "plugins")
+	if plugins.Kind() != reflect.Slice {
+		return 0
+	}
+
+	for _, plugin := range plugins.Seq2() {
+		if functionName(plugin) == name {
+			count++
+		}
+	}
+
+	return count
+}
+
 // handlersOf returns the pointers to a router's handlers, by name.
 func handlersOf(router reflect.Value) map[string]reflect.Value {
 	handlers := field(router, "handlers")

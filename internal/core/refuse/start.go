@@ -66,16 +66,35 @@ func (s *Start) HandlerPublisher(handler string, pub message.Publisher) error {
 	return s.refuse(advice.UnconfirmedPublisher, "handler", handler)
 }
 
-// Router checks each handler that runs under the inbox before the router starts it. A plugin of the router calls it.
-func (s *Start) Router(r *message.Router) {
+// Router checks each handler that runs under the inbox before the router starts it. A plugin of the router calls it. If
+// the settings are sound, claim gets the names of the new handlers that have no subscriber of the inbox, and may refuse
+// them too.
+func (s *Start) Router(r *message.Router, claim func(handlers []string) error) {
 	inspect.OnStart(r, func(handlers []inspect.Handler) error {
-		var errs []error
+		var (
+			errs  []error
+			plain []string
+		)
 
 		for _, h := range handlers {
-			errs = append(errs, s.handler(h))
+			outside, isUnderInbox := s.middlewaresOutside(h)
+			if !isUnderInbox {
+				continue
+			}
+
+			errs = append(errs, s.handler(h, outside))
+
+			if stores, _ := s.Dispatches(h.Subscriber); !stores {
+				plain = append(plain, h.Name)
+			}
 		}
 
-		if err := errors.Join(errs...); err != nil {
+		err := errors.Join(errs...)
+		if err == nil {
+			err = claim(plain)
+		}
+
+		if err != nil {
 			return fmt.Errorf("inbox: %w", err)
 		}
 
@@ -83,12 +102,7 @@ func (s *Start) Router(r *message.Router) {
 	})
 }
 
-func (s *Start) handler(h inspect.Handler) error {
-	outside, isUnderInbox := s.middlewaresOutside(h)
-	if !isUnderInbox {
-		return nil
-	}
-
+func (s *Start) handler(h inspect.Handler, outside []string) error {
 	errs := []error{s.Subscriber(h.Name, h.Subscriber), s.HandlerPublisher(h.Name, h.Publisher)}
 
 	if slices.Contains(outside, instantAck) {

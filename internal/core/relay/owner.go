@@ -61,11 +61,18 @@ func (p *pass) readProcesses(ctx context.Context) error {
 
 // keepLease takes or renews a consumer's lease, which keeps the processes that have the same publishers from sending
 // the same messages. leads reports whether this process has the lease. If it does not, the pass skips the consumer from
-// now on.
+// now on. The lease of another service's consumer is never taken.
 func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err error) {
 	duration := p.DB.Timing.Resend
 	if time.Until(p.leasedUntil[consumer]) > duration/2 {
 		return true, nil
+	}
+
+	isForeign, err := p.IsForeign(ctx, consumer)
+	if err != nil || isForeign {
+		p.skipped[consumer] = true
+
+		return false, err
 	}
 
 	until := time.Now().Add(duration)

@@ -27,6 +27,19 @@ func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
 }
 
+// LockNotes creates or locks notes with distinct names, and returns them. The order prevents deadlocks.
+func (Engine) LockNotes(ctx context.Context, tx *store.Tx, names []string) ([]store.Note, error) {
+	return store.Rows(ctx, tx, store.ScanNote, `INSERT INTO {upkeep} (duty, owner, last_error)
+		SELECT n.name, '00000000-0000-0000-0000-000000000000', '' FROM unnest($1::text[]) AS n (name) ORDER BY n.name
+		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL RETURNING duty, COALESCE(last_error, '')`, textArray(names)...)
+}
+
+// NamedNotes returns the existing notes with these names.
+func (Engine) NamedNotes(ctx context.Context, tx *store.Tx, names []string) ([]store.Note, error) {
+	return store.Rows(ctx, tx, store.ScanNote,
+		`SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty = ANY($1::text[])`, textArray(names)...)
+}
+
 // Notes returns the notes whose names begin with prefix. The upkeep table that it reads is small.
 func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.Note, error) {
 	return store.Rows(ctx, tx, store.ScanNote,
@@ -36,8 +49,12 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 
 // DeleteNotes deletes notes.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
-	return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ANY($1::text[])`,
-		columnArrays(names, 1, func(name string) []string { return []string{name} })...)
+	return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ANY($1::text[])`, textArray(names)...)
+}
+
+// textArray returns the arguments of a statement whose only parameter is an array of texts.
+func textArray(texts []string) []any {
+	return columnArrays(texts, 1, func(text string) []string { return []string{text} })
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.

@@ -25,11 +25,12 @@ type conflict struct {
 
 // findConflict returns the most serious conflict of a consumer with the stored records, or the zero value.
 func (r *Registry) findConflict(name string, current record, stored map[string]record) conflict {
-	previous, known := stored[name]
-	if known {
-		if c := current.compare(previous); c.exists() {
-			return c
-		}
+	if previous, exists := stored[name]; exists && previous.isRegistered() {
+		return current.compare(previous)
+	}
+
+	if current.Topic == "" || current.HasFormerIdentity {
+		return conflict{}
 	}
 
 	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
@@ -39,14 +40,8 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 			continue
 		}
 
-		sameService := current.isSameService(other)
-		sameTopic := current.Topic != "" && current.Topic == other.Topic
-
-		switch {
-		case sameService && sameTopic && !known && !current.HasFormerIdentity:
+		if current.isSameService(other) && current.Topic == other.Topic {
 			return conflictOf(advice.RenamedConsumer.With(otherName))
-		case !sameService && current.Retention != other.Retention:
-			return conflictOf(advice.DifferentRetention.With(otherName))
 		}
 	}
 
@@ -93,6 +88,17 @@ func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err
 
 // exists reports false for the zero value, which stands for no conflict.
 func (c conflict) exists() bool { return c.Problem != "" }
+
+// parties returns the two services of a conflict about a shared consumer, which are stored only in its text.
+func (c conflict) parties() (earlier, later owner, ok bool) {
+	earlier.Path = make([]string, 1)
+	later.Path = make([]string, 1)
+
+	_, err := fmt.Sscanf(c.Problem, advice.SharedConsumer.Problem,
+		&earlier.Program, &earlier.Path[0], &later.Program, &later.Path[0])
+
+	return earlier, later, err == nil
+}
 
 // remedy returns the fix, with a link to the manual if the name is known.
 func (c conflict) remedy() string {

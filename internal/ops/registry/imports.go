@@ -58,6 +58,7 @@ const (
 // CheckImport reads the consumers' records, and returns a check that compares events with them.
 func (r *Registry) CheckImport(ctx context.Context) (*ImportCheck, error) {
 	stored, _, err := r.read(ctx)
+	maps.DeleteFunc(stored, func(_ string, rec record) bool { return !rec.isRegistered() })
 
 	return &ImportCheck{
 		own:      r.settings,

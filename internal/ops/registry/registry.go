@@ -1,10 +1,13 @@
 // Package registry records the settings behind each consumer's event keys, and reports changes that repeat or skip
 // events. Handlers only note their consumer in memory; a timer talks to the database shortly afterwards.
+//
+// The records also protect the services that share a table. They say which service owns a consumer (claim.go), and how
+// long its rows must stay (retention.go).
 package registry
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +33,11 @@ type Settings struct {
 	Options           string        `json:"options"` // the names of the options that affect keys
 	Retention         time.Duration `json:"retention"`
 	HasFormerIdentity bool          `json:"-"`
+	HasDefaultTable   bool          `json:"-"` // the inbox lacks WithTable
+
+	// A stored record may lack DeadLetterRetention. It then does not say either whether its consumer archives.
+	DeadLetterRetention *time.Duration `json:"dead_letter_retention,omitempty"`
+	Archives            bool           `json:"archives,omitempty"`
 }
 
 // Registry registers the consumers of one inbox. Each consumer goes through these steps once per process:
@@ -40,11 +48,18 @@ type Settings struct {
 //
 // Registry is safe for concurrent use.
 type Registry struct {
+	// Runs reports whether this process runs the consumer with a printable name. The default is HasSeen.
+	Runs func(name string) bool
+
 	db       *store.DB
 	settings Settings
 	seen     sync.Map // the printable names of the consumers that Note has seen
 	pending  atomic.Int32
 	writing  sync.Mutex // serializes registrations, so that they use only one connection
+
+	paths    pathEngine    // nil if consumers need no claims
+	verdicts sync.Map      // verdict by printable name
+	claiming chan struct{} // has an element during a claim; unlike a mutex, it lets a waiting message be cancelled
 }
 
 // sighting is the first message of a consumer in this process.
@@ -56,7 +71,14 @@ type sighting struct {
 
 // New returns a registry without connecting.
 func New(db *store.DB, s Settings) *Registry {
-	return &Registry{db: db, settings: s}
+	r := &Registry{db: db, settings: s, claiming: make(chan struct{}, 1)}
+	r.Runs = r.HasSeen
+
+	if s.HasDefaultTable {
+		r.paths, _ = db.Engine.(pathEngine)
+	}
+
+	return r
 }
 
 // Note notes the consumer of an event, without blocking. ctx is the message's context.
@@ -148,10 +170,12 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 			return err
 		}
 
+		claimed, _ := r.verdictOf(s.consumer)
 		current := record{
 			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource,
 			Program: heartbeat.Program(), Schema: schema,
 			Recorded: now, Conflict: stored[s.consumer].Conflict, Sample: &s.sample,
+			Owner: cmp.Or(stored[s.consumer].Owner, claimed.owner),
 		}
 
 		found = r.findConflict(s.consumer, current, stored)
@@ -160,12 +184,7 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 			current.Conflict = found
 		}
 
-		encoded, err := json.Marshal(current)
-		if err != nil {
-			return err
-		}
-
-		return r.db.Upkeep.WriteNotes(ctx, tx, []store.Note{{Name: notePrefix + s.consumer, Text: string(encoded)}})
+		return r.save(ctx, tx, map[string]record{s.consumer: current})
 	})
 
 	return found, err

@@ -19,11 +19,16 @@ const maxDead = 20
 // discardDead is one pass of the duty that discards dead letters which are older than their retention. Their events
 // then count as processed. A dead letter that blocks its ordering key stays, so the pass makes no other message due.
 func (u *Upkeep) discardDead(ctx context.Context) error {
-	return u.DB.EachShard(ctx, func(shard *store.DB) error { return u.discardDeadOn(ctx, shard) })
+	retention, err := u.Registry.DeadLetterRetention(ctx)
+	if err != nil || retention == 0 {
+		return err
+	}
+
+	return u.DB.EachShard(ctx, func(shard *store.DB) error { return u.discardDeadOn(ctx, shard, retention) })
 }
 
 // discardDeadOn discards a shard's expired dead letters in batches, the oldest first.
-func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
+func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB, retention time.Duration) error {
 	var from store.Position // the end of the previous batch, some of whose dead letters may have stayed
 
 	for {
@@ -40,7 +45,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 				return nil, err
 			}
 
-			before = cutoff(now, u.DeadLetterRetention)
+			before = cutoff(now, retention)
 			dead, err = operator.For(u.DB).Page(ctx, tx, operator.DeadLetters, from, maxDead)
 			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
 			expired = len(dead)
@@ -57,7 +62,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 		}
 
 		discard := func(tx *store.Tx, keys []identity.Key) (int64, error) {
-			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", u.DeadLetterRetention)}
+			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", retention)}
 			n, err := operator.For(u.DB).DiscardOlder(ctx, tx, keys, before, wire.Expired, why)
 
 			return int64(n), err

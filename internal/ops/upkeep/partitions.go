@@ -77,12 +77,17 @@ func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 		return nil
 	}
 
+	retention, err := u.Registry.RecordRetention(ctx)
+	if err != nil || retention == 0 {
+		return err
+	}
+
 	now, partitions, err := u.partitions(ctx)
 	if err != nil {
 		return err
 	}
 
-	before := cutoff(now, u.Retention)
+	before := cutoff(now, retention)
 	engine := u.DB.Engine.(store.Partitioner)
 	// Every attempt to lock the ledger makes consumers wait. So once the ledger is found busy, the remaining partitions
 	// are not dropped until the next pass.
@@ -164,11 +169,11 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 //   - without an archive, the partitions that still exist after twice the retention, because an unprocessed event has
 //     kept them.
 func (u *Upkeep) tablesToPurge(
-	ctx context.Context, tx *store.Tx, now time.Time, dropsPartitions bool,
+	ctx context.Context, tx *store.Tx, now time.Time, retention time.Duration, dropsPartitions bool,
 ) (tables []store.Table, err error) {
-	due := now.Add(-2 * u.Retention)
+	due := now.Add(-2 * retention)
 	if u.Archive != nil {
-		due = now.Add(-u.Retention)
+		due = now.Add(-retention)
 	}
 
 	var partitions []store.Partition

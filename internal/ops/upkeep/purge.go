@@ -20,6 +20,10 @@ import (
 func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
 	const dropsPartitions = false
 
+	if err := u.Registry.CheckPurge(ctx); err != nil {
+		return 0, err
+	}
+
 	err = catchPanic(func() (err error) {
 		rows, err = u.purgeTables(ctx, age, manualPurgeInterval, dropsPartitions)
 
@@ -31,8 +35,13 @@ func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err 
 
 // purgeOld is one pass of the duty that applies the retention.
 func (u *Upkeep) purgeOld(ctx context.Context) error {
+	retention, err := u.Registry.RecordRetention(ctx)
+	if err != nil || retention == 0 {
+		return err
+	}
+
 	dropsPartitions := u.DB.Settings.Period > 0
-	_, err := u.purgeTables(ctx, u.Retention, purgeInterval(u.Retention), dropsPartitions)
+	_, err = u.purgeTables(ctx, retention, purgeInterval(u.Retention), dropsPartitions)
 
 	return err
 }
@@ -156,7 +165,7 @@ func (p *purging) prepare(
 		}
 
 		p.cutoff = cutoff(now, age)
-		tables, err = p.upkeep.tablesToPurge(ctx, tx, now.Time(), dropsPartitions)
+		tables, err = p.upkeep.tablesToPurge(ctx, tx, now.Time(), age, dropsPartitions)
 
 		return err
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/registry"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -27,6 +28,9 @@ import (
 type Upkeep struct {
 	DB     *store.DB
 	Logger watermill.LoggerAdapter
+
+	// Registry has this process's retentions too, and lengthens them to those of the table's other consumers.
+	Registry *registry.Registry
 
 	Retention           time.Duration // how long processed rows are kept; 0 means for ever
 	DeadLetterRetention time.Duration // how long dead letters are kept; 0 means for ever
@@ -98,6 +102,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	defer beside.Wait()
 
 	beside.Go(func() { u.Beside(ctx) })
+	beside.Go(func() { u.Registry.Watch(ctx) })
 
 	owner := identity.Key(uuid.New()) // identifies this call as the lease's owner
 	failing := false                  // only the first of several failures in a row is logged

@@ -19,6 +19,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
+	"github.com/watermill-inbox/inbox/internal/ops/registry"
 	"github.com/watermill-inbox/inbox/internal/ops/upkeep"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -115,6 +116,7 @@ func upkeepOf(db *store.DB, retention time.Duration) *upkeep.Upkeep {
 
 	return &upkeep.Upkeep{
 		DB: db, Logger: watermill.NopLogger{}, Retention: retention, Purged: ignore, Archived: ignore, Beside: idle, Leading: idle,
+		Registry: registry.New(db, registry.Settings{Retention: retention, DeadLetterRetention: new(time.Duration)}),
 	}
 }
 

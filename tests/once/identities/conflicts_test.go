@@ -108,14 +108,5 @@ func TestConflicts(t *testing.T) {
 
 		deploy(t, db, "billing", "orders")
 		deploy(t, other, "billing", "orders").awaitWarning(t, db.Schema, "WithTable")
-		deploy(t, db, "mailer", "orders", inbox.WithRetention(time.Hour)).awaitWarning(t, "retention", `"billing"`)
-
-		// A finding stays for a day, so only the time at which it was noticed shows that a start has found no conflict.
-		noticed := "SELECT last_error::json #>> '{conflict,noticed}' FROM " + db.Table("inbox_upkeep") + " WHERE duty = 'consumer mailer'"
-		before := db.Lines(t, noticed)
-
-		deploy(t, other, "billing", "orders", inbox.WithRetention(time.Hour))
-		deploy(t, db, "mailer", "orders", inbox.WithRetention(time.Hour))
-		require.Equal(t, "the last conflict with one retention", db.Lines(t, noticed), before)
 	})
 }

@@ -49,6 +49,7 @@ func stage(t *testing.T, sentence string, test func(t *testing.T, s *staged)) {
 
 		s := &staged{t: t, db: holder.DB, broker: &broker{}, Relay: &relay.Relay{
 			DB: holder.Store(t), Publishers: publish.New(publish.Host{Detach: context.WithoutCancel}),
+			IsForeign:  func(context.Context, string) (bool, error) { return false, nil },
 			HasStopped: func() bool { return false }, Holder: 1,
 		}}
 

@@ -62,7 +62,7 @@ func TestWiringInWarnings(t *testing.T) {
 	}, {
 		name:    "shortened-retention",
 		page:    "docs/warnings.md",
-		quotes:  []string{"for all processes; use one retention in all processes"},
+		quotes:  []string{"use one retention in all its processes"},
 		run:     deployWithAnotherRetention,
 		problem: "[shortened-retention]",
 		want:    "[]",

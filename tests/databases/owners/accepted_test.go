@@ -1,0 +1,180 @@
+package owners_test
+
+import (
+	"net/url"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// afterEachRecord runs a test on the record of this version, and on that of the last release.
+func afterEachRecord(t *testing.T, sentence, path string, test testdb.Test) {
+	t.Helper()
+
+	for _, record := range []string{"with an owner", "without an owner"} {
+		withTenants(t, sentence+", "+record, func(t *testing.T, db *testdb.DB) {
+			db.Exec(t, "CREATE TABLE public.orders (id text); CREATE TABLE public.schema_migrations ()")
+			newService(t, db, path).wired().serve()
+
+			if record == "without an owner" {
+				recordWithoutOwner(t, db, path)
+			}
+
+			test(t, db)
+		})
+	}
+}
+
+// asNewRole creates a role that may handle events but may not use the upkeep table. It has the name db.Schema.
+func asNewRole(t *testing.T, db *testdb.DB) *testdb.DB {
+	t.Helper()
+
+	role := db.Schema
+	db.Exec(t, "CREATE ROLE "+role+" LOGIN")
+	t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+role+"; DROP ROLE "+role) })
+
+	db.Exec(t, "GRANT USAGE ON SCHEMA a, b, "+role+" TO "+role)
+	db.Exec(t, "GRANT ALL ON ALL TABLES IN SCHEMA public, a, b TO "+role+"; REVOKE ALL ON public.inbox_upkeep FROM "+role)
+
+	dsn, err := url.Parse(db.DSN)
+	require.OK(t, err)
+
+	dsn.User = url.User(role)
+
+	return testdb.Reopen(t, db.Engine, dsn.String(), db.Schema)
+}
+
+func TestTheSameServiceStarts(t *testing.T) {
+	t.Parallel()
+
+	afterEachRecord(t, "after its tables have moved to a schema", "public", func(t *testing.T, db *testdb.DB) {
+		db.Exec(t, "CREATE SCHEMA shop; ALTER TABLE public.orders SET SCHEMA shop; CREATE TABLE shop.schema_migrations ()")
+		newService(t, db, "shop").wired().serve("e1")
+		requireOrders(t, db, "shop", "e1")
+	})
+
+	afterEachRecord(t, "with a schema that is named after its role", "public", func(t *testing.T, db *testdb.DB) {
+		role := asNewRole(t, db)
+		db.Exec(t, "GRANT ALL ON public.inbox_upkeep TO "+db.Schema)
+		require.Equal(t, "the current schema", role.Lines(t, "SELECT current_schema()"), []string{db.Schema})
+
+		newService(t, role, "").wired().serve("e1")
+		requireOrders(t, db, "public", "e1")
+	})
+
+	afterEachRecord(t, "with a new first entry in its search_path", "a", func(t *testing.T, db *testdb.DB) {
+		db.Exec(t, "CREATE SCHEMA audit; CREATE TABLE audit.changes ()")
+		newService(t, db, "audit,a").wired().serve("e1")
+		requireOrders(t, db, "a", "e1")
+
+		b := newService(t, db, "b").wired()
+		b.requireRefusal(b.start())
+	})
+
+	afterEachRecord(t, "in a test whose predecessor has dropped its schema", "a", func(t *testing.T, db *testdb.DB) {
+		renameOwner(t, db)
+		db.Exec(t, "DROP SCHEMA a CASCADE")
+		newService(t, db, "b").wired().serve("e1")
+		requireOrders(t, db, "b", "e1")
+	})
+
+	withTenants(t, "if one inbox sets its tenants' schemas", func(t *testing.T, db *testdb.DB) {
+		db.Exec(t, "CREATE TABLE public.orders (id text)") // the tenants' template
+
+		serveTenant := func(schema, id string) {
+			s := newService(t, db, "").wired()
+			s.db.SetMaxOpenConns(1) // every statement of the inbox meets the tenant's setting
+			s.db.Exec(t, "SET search_path = "+schema)
+			s.serve(id)
+			requireOrders(t, db, schema, id)
+		}
+
+		serveTenant("a", "e1")
+		recordWithoutOwner(t, db, "a")
+		serveTenant("b", "e2")
+		newService(t, db, "").wired().serve()
+	})
+
+	withTenants(t, "with a role that lacks the upkeep's grants", func(t *testing.T, db *testdb.DB) {
+		role := asNewRole(t, db)
+		newService(t, role, "a").wired().serve("e1")
+
+		db.Exec(t, "GRANT SELECT ON public.inbox_upkeep TO "+db.Schema)
+		newService(t, role, "a").wired().serve("e2")
+		requireOrders(t, db, "a", "e1", "e2")
+
+		newService(t, db, "a").wired().serve()
+
+		reader := newService(t, role, "b").wired()
+		reader.requireRefusal(reader.start())
+	})
+
+	withTenants(t, "during an outage, and then owns its consumer", func(t *testing.T, db *testdb.DB) {
+		wired, line := db.ThroughWire(t)
+		plugIn := line.Unplug()
+
+		a := newService(t, wired, "a").wired()
+		require.OK(t, a.start())
+		plugIn()
+		a.broker.DeliverIDs(t, "e1")
+
+		b := newService(t, db, "b").wired()
+		b.requireRefusal(b.start())
+	})
+}
+
+func TestAHandlerOutsideTheInboxHasNoOwner(t *testing.T) {
+	t.Parallel()
+
+	ignore := func(*message.Message) error { return nil }
+
+	wirings := map[string]func(t *testing.T, db *testdb.DB) *service{
+		"without the middleware": func(t *testing.T, db *testdb.DB) *service {
+			s := newService(t, db, "b")
+			s.router.AddConsumerHandler("billing", "orders", s.broker, ignore)
+			s.router.AddConsumerHandler("audit", "orders", running.NewBroker(), bill).AddMiddleware(s.ib.Middleware)
+
+			return s
+		},
+		"in WithoutHandlers": func(t *testing.T, db *testdb.DB) *service {
+			s := newService(t, db, "b", inbox.WithoutHandlers("billing"))
+			s.router.AddMiddleware(s.ib.Middleware)
+			s.router.AddConsumerHandler("billing", "orders", s.broker, ignore)
+
+			return s
+		},
+		"whose subscriber names another consumer": func(t *testing.T, db *testdb.DB) *service {
+			s := newService(t, db, "b")
+			sub, err := s.ib.Subscriber("billing of b", s.broker)
+			require.OK(t, err)
+			s.router.AddConsumerHandler("billing", "orders", sub, ignore).AddMiddleware(s.ib.Middleware)
+
+			return s
+		},
+		"under an inbox with its own table": func(t *testing.T, db *testdb.DB) *service {
+			s := newService(t, db, "b")
+			other := db.New(t)
+			s.router.AddPlugin(other.Plugin)
+			s.router.AddConsumerHandler("billing", "orders", s.broker, ignore).AddMiddleware(other.Middleware)
+
+			return s
+		},
+	}
+
+	for sentence, wire := range wirings {
+		withTenants(t, sentence, func(t *testing.T, db *testdb.DB) {
+			for range 2 { // before and after the other service's claim
+				b := wire(t, db)
+				b.router.AddPlugin(b.ib.Plugin)
+				b.serve("e1")
+
+				newService(t, db, "a").wired().serve()
+			}
+		})
+	}
+}
