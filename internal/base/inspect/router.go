@@ -16,40 +16,48 @@ type Handler struct {
 	Middlewares []string // their results of [FunctionName], the outermost first
 }
 
-// OnStart arranges that the router calls check before it starts new handlers, in Run and in RunHandlers. If check
-// fails, none of them starts. A plugin of the router may call OnStart.
-func OnStart(r *message.Router, check func([]Handler) error) {
-	router := reflect.ValueOf(r)
-
-	var passed map[string]reflect.Value // the handlers of the last successful check, by name
+// OnStart calls check with a router's handlers, and returns its error. It also arranges that the router calls check
+// before it starts further handlers, of which none starts if check fails. Only a plugin of the router may call OnStart.
+func OnStart(r *message.Router, check func([]Handler) error) error {
+	w := &watcher{router: reflect.ValueOf(r), check: check}
 
 	// A decorator of publishers is the router's first step for a handler, so no other decorator hides the handler's
-	// clients yet. The router holds the lock of its handlers meanwhile, which also guards passed.
-	r.AddPublisherDecorators(func(pub message.Publisher) (message.Publisher, error) {
-		current := handlersOf(router)
+	// clients yet. The router holds the lock of its handlers meanwhile, which also guards w.
+	r.AddPublisherDecorators(func(pub message.Publisher) (message.Publisher, error) { return pub, w.checkNew() })
 
-		var added []string
+	return w.checkNew()
+}
 
-		for name, handler := range current {
-			if !handler.Equal(passed[name]) {
-				added = append(added, name)
-			}
+type watcher struct {
+	router reflect.Value
+	check  func([]Handler) error
+	passed map[string]reflect.Value // the handlers of the last successful check, by name
+}
+
+func (w *watcher) checkNew() error {
+	current := handlersOf(w.router)
+
+	var added []string
+
+	for name, handler := range current {
+		if !handler.Equal(w.passed[name]) {
+			added = append(added, name)
 		}
+	}
 
-		if len(added) == 0 {
-			return pub, nil
-		}
+	if len(added) == 0 {
+		return nil
+	}
 
-		slices.Sort(added)
+	slices.Sort(added)
 
-		if err := check(describe(added, current, middlewaresOf(router))); err != nil {
-			return nil, err
-		}
+	if err := w.check(describe(added, current, middlewaresOf(w.router))); err != nil {
+		return err
+	}
 
-		passed = current
+	w.passed = current
 
-		return pub, nil
-	})
+	return nil
 }
 
 // CountPlugins returns how many plugins of a router have a function name. A plugin of the router may call it.

@@ -69,8 +69,8 @@ func (s *Start) HandlerPublisher(handler string, pub message.Publisher) error {
 // Router checks each handler that runs under the inbox before the router starts it. A plugin of the router calls it. If
 // the settings are sound, claim gets the names of the new handlers that have no subscriber of the inbox, and may refuse
 // them too.
-func (s *Start) Router(r *message.Router, claim func(handlers []string) error) {
-	inspect.OnStart(r, func(handlers []inspect.Handler) error {
+func (s *Start) Router(r *message.Router, claim func(handlers []string) error) error {
+	return inspect.OnStart(r, func(handlers []inspect.Handler) error {
 		var (
 			errs  []error
 			plain []string
