@@ -44,7 +44,7 @@ func (r record) ownerFor(service owner, defaultSchema string) owner {
 	switch {
 	case r.Owner != nil:
 		return *r.Owner
-	case r.Program == service.Program && slices.Equal(service.Path, []string{defaultSchema}):
+	case r.Program == service.Program && slices.Index(service.Path, defaultSchema) == 0:
 		return service
 	default:
 		return owner{Program: r.Program, Path: []string{r.Schema}}

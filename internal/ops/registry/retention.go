@@ -75,7 +75,7 @@ func (r *Registry) longestRetention(kind rowKind, others map[string]record) time
 	if keeper != "" {
 		cause := fmt.Errorf("this process would delete %s after %s, but consumer %q %s", kind.name, own, keeper, reason)
 		fields := watermill.LogFields{"table": r.db.Tables.Ledger.String(), "consumer": keeper}
-		r.db.Settings.Advice.WarnIn(cause.Error(), advice.DifferentRetention, cause, fields)
+		r.db.Settings.Advice.WarnIn(cause.Error(), advice.KeptRows, cause, fields)
 	}
 
 	return longest
@@ -112,7 +112,7 @@ func (r *Registry) CheckPurge(ctx context.Context) error {
 		if other := others[name]; other.mayArchive() {
 			return fmt.Errorf("consumer %q %s, and this purge would only delete them: use inbox archive export or "+
 				"WithArchive, or mark the consumer as retired if it was removed; see %s",
-				name, other.describeArchive(), advice.Link(advice.DifferentRetention.Name))
+				name, other.describeArchive(), advice.Link(advice.KeptRows.Name))
 		}
 	}
 

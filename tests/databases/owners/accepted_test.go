@@ -100,6 +100,14 @@ func TestTheSameServiceStarts(t *testing.T) {
 		newService(t, db, "").wired().serve()
 	})
 
+	withTenants(t, "if a hook has chosen the recorded schema, and the default path has further schemas", func(t *testing.T, db *testdb.DB) {
+		db.Exec(t, "CREATE SCHEMA extensions")
+
+		newService(t, db, "a").wired().serve()
+		recordWithoutOwner(t, db, "a")
+		newService(t, db, "public,extensions").wired().serve()
+	})
+
 	withTenants(t, "with a role that lacks the upkeep's grants", func(t *testing.T, db *testdb.DB) {
 		role := asNewRole(t, db)
 		newService(t, role, "a").wired().serve("e1")
