@@ -20,11 +20,11 @@ REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/b
 # are left to `make test_full`. The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
 QUICK = ./tests/storing/stored ./tests/once/batching ./tests/once/conformance ./tests/once/joining ./tests/storing/onfailure \
 	./tests/once/publishing ./tests/watermill/middlewares ./tests/ordinary/poisonqueue ./tests/once/faults ./tests/databases/contract \
-	./tests/watermill/wiring ./tests/watermill/start ./tests/brokers/delivery ./tests/once/autojoin $(UNITS)
+	./tests/once/habits ./tests/watermill/wiring ./tests/watermill/start ./tests/brokers/delivery ./tests/once/autojoin $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # The default .ci/run has the race detector for these packages, whose subject is concurrency, and runs the others without it.
 RACED   = ./tests/endurance/readme ./tests/storing/stored ./tests/databases/outages ./tests/once/conformance ./tests/storing/onfailure \
-	./tests/once/joining ./tests/once/batching ./tests/once/publishing ./tests/once/autojoin ./tests/ordinary/poisonqueue $(UNITS)
+	./tests/once/joining ./tests/once/batching ./tests/once/publishing ./tests/once/autojoin ./tests/once/habits ./tests/ordinary/poisonqueue $(UNITS)
 ALL     = $(REAL:%=./%/...) $(SHORT:%=./%/...)
 UNRACED = $(filter-out $(call folders,$(RACED)),$(call folders,$(ALL)))
 folders = $(subst $(CURDIR),.,$(shell go list -find -f '{{.Dir}}' $(1)))

@@ -29,7 +29,7 @@ func TestHandlersOnTheInboxsDB(t *testing.T) {
 		)
 	}
 
-	const noContext = "without the message's context"
+	const noContext, refused = "without the message's context", "lacks its handler's context"
 
 	for name, c := range map[string]struct {
 		handle func(ctx context.Context, db *sql.DB) error
@@ -43,8 +43,14 @@ func TestHandlersOnTheInboxsDB(t *testing.T) {
 			_, _ = db.Exec(`DELETE FROM charges`)
 
 			return write(ctx, db)
+		}, refused},
+		"another goroutine": {func(_ context.Context, db *sql.DB) error {
+			done := make(chan error)
+			go func() { done <- write(t.Context(), db) }()
+
+			return <-done
 		}, noContext},
-		"another context": {func(_ context.Context, db *sql.DB) error { return write(t.Context(), db) }, noContext},
+		"another context": {func(_ context.Context, db *sql.DB) error { return write(t.Context(), db) }, refused},
 		"Begin": {func(_ context.Context, db *sql.DB) error {
 			tx, err := db.Begin()
 			if err != nil {

@@ -36,18 +36,22 @@ func (r *errorRecorder) recorded() string {
 	return strings.Join(r.errors, "\n")
 }
 
-// makesThreeMistakes causes the warnings early-ack and shared-output-ids, and the failure after-commit-panicked.
-func makesThreeMistakes(msg *message.Message) ([]*message.Message, error) {
-	msg.Ack()
-	inbox.AfterCommit(msg.Context(), func(context.Context) { panic("late") })
+// makesThreeMistakes causes the warnings early-request and shared-output-ids, and the failure after-commit-panicked.
+func makesThreeMistakes(requests message.Publisher) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		inbox.AfterCommit(msg.Context(), func(context.Context) { panic("late") })
 
-	return []*message.Message{msg.Copy(), msg.Copy()}, nil
+		request := message.NewMessageWithContext(msg.Context(), "request", nil)
+		request.Metadata.Set("_watermill_requestreply_op_id", "1")
+
+		return []*message.Message{msg.Copy(), msg.Copy()}, requests.Publish("stock", request)
+	}
 }
 
 func TestStrictLoggerFailsOnWarningsThatAreNotSilenced(t *testing.T) {
 	t.Parallel()
 
-	names := []string{"early-ack", "shared-output-ids"}
+	names := []string{"early-request", "shared-output-ids"}
 
 	for silenced := range len(names) + 1 {
 		test := &errorRecorder{TB: t}
@@ -57,7 +61,14 @@ func TestStrictLoggerFailsOnWarningsThatAreNotSilenced(t *testing.T) {
 			opts = append(opts, inbox.WithoutWarnings(name))
 		}
 
-		if _, err := inboxtest.Deliver(t, newEnv(t, opts...), makesThreeMistakes, order("1")); err != nil {
+		env := newEnv(t, opts...)
+
+		requests, err := env.Inbox.Publisher("requests", &uuidSet{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if _, err := inboxtest.Deliver(t, env, makesThreeMistakes(requests), order("1")); err != nil {
 			t.Fatal(err)
 		}
 

@@ -75,9 +75,9 @@ func TestMistakesInPublishingAreFound(t *testing.T) {
 	t.Parallel()
 
 	for want, receipt := range map[string]func(context.Context) *message.Message{
-		"published a message without its context": func(context.Context) *message.Message { return order("receipt") },
-		"has no UUID": func(ctx context.Context) *message.Message { return message.NewMessageWithContext(ctx, "", nil) },
-		"":            func(ctx context.Context) *message.Message { return receiptWith(inbox.WithoutTx(ctx)) },
+		"lacks its handler's context": func(context.Context) *message.Message { return order("receipt") },
+		"has no UUID":                 func(ctx context.Context) *message.Message { return message.NewMessageWithContext(ctx, "", nil) },
+		"":                            func(ctx context.Context) *message.Message { return receiptWith(inbox.WithoutTx(ctx)) },
 	} {
 		env := newEnv(t)
 		handler := chargeAndPublish(t, env, &uuidSet{}, receipt)

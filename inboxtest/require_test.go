@@ -101,6 +101,15 @@ func TestGoodHandlersPass(t *testing.T) {
 		}
 	})
 
+	t.Run("one that acks", func(t *testing.T) {
+		t.Parallel()
+
+		for _, handler := range []func(*inboxtest.Env) message.HandlerFunc{acksFirst, acksLast, defersAck, acksFailure} {
+			env := newEnv(t, inbox.WithLogger(inboxtest.StrictLogger(t)))
+			inboxtest.RequireOnce(t, env, handler(env), order("1"), inboxtest.Count(t, `SELECT count(*) FROM charges`))
+		}
+	})
+
 	t.Run("one that returns messages", func(t *testing.T) {
 		t.Parallel()
 
@@ -223,10 +232,6 @@ func TestBadHandlersAreExplained(t *testing.T) {
 		"stops with its context":            {stops, "the message's context was cancelled"},
 		"swallows a later error":            {swallowsLater, "statement 3 of the handler failed: INSERT"},
 		"swallows that of a prepared one":   {swallowsPrepared, "statement 2 of the handler failed: INSERT"},
-		"acks first":                        {acksFirst, "Remove msg.Ack()"},
-		"acks last":                         {acksLast, "Remove msg.Ack()"},
-		"defers an ack":                     {defersAck, "Remove msg.Ack()"},
-		"acks a failure":                    {acksFailure, "return inbox.ErrSkip"},
 		"commits":                           {endsWith((*sql.Tx).Commit), "committed or rolled back the transaction itself"},
 		"rolls back":                        {endsWith((*sql.Tx).Rollback), "committed or rolled back the transaction itself"},
 		"always fails":                      {always(func() error { return errors.New("out of paper") }), "before any fault was injected: out of paper"},

@@ -37,6 +37,7 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second)))
 	check(ib.Migrate(ctx))
 	db = ib.DB() // after the pool's settings, and before any repository
+	// Repositories on a *pgxpool.Pool need pgxinbox.NewPool(ib, pool) instead.
 	repo := NewRepository(db)
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
 	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, ib.Middleware, timeout)

@@ -25,3 +25,37 @@ var (
 		"remove Deduplicator",
 		"the loss of an event whose first attempt fails")
 )
+
+// bothMeanings is the fix for work without a context. It has no preference, because passing the context would hide a
+// job's status until the commit, and undo the record of a failure.
+const bothMeanings = "if it belongs to the event, pass msg.Context() down to it or add inbox.WithAutoJoin; " +
+	"if it must show at once or survive a failure, like a job's status, pass inbox.WithoutTx(msg.Context())"
+
+// Mistakes that are refused in an attempt.
+var (
+	WriteWithoutContext = refusal("write-without-context",
+		"Inbox saw a handler write without its context, so each attempt would repeat the write",
+		bothMeanings,
+		"that each attempt commits the write at once")
+	ReadWithoutContext = refusal("read-without-context",
+		"Inbox saw a handler read without its context, so the read misses the handler's own writes and locks",
+		bothMeanings,
+		"lost updates, because the read's locks end before the handler's commit")
+	PublishWithoutContext = refusal("publish-without-context",
+		"Inbox saw a handler publish without its context, so each attempt would publish again, before the commit",
+		bothMeanings,
+		"that each attempt publishes the message before the commit")
+	OuterTx = refusal("outer-transaction",
+		"Inbox saw a handler use a transaction that commits after the event is recorded, so a crash loses its writes",
+		"write through ib.DB() instead of watermill-sql's transaction; if a middleware begins the transaction, "+
+			"give the middleware ib.DB() and add it after ib.Middleware, or wrap the function of ib.AddHandler in it",
+		"the loss of the handler's writes if that transaction fails")
+	UnkeptOutputs = refusal("unkept-outputs",
+		"Inbox cannot keep the messages that a handler returns after InTx, so a crash or a failed publish loses them",
+		"publish them through Inbox.Publisher inside InTx, and register the handler with AddConsumerHandler",
+		"the loss of returned messages after a crash or a failed publish")
+	SkippedPoolHook = refusal("skipped-pool-hook",
+		"Inbox cannot call the pgx pool's hook for a handler's statements, because it fails in a transaction",
+		"move the hook's check for an idle connection or its DISCARD ALL to AfterRelease",
+		"that the handler's statements run without the hook, perhaps as another tenant")
+)

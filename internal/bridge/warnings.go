@@ -4,6 +4,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/refuse"
 )
 
 // LogError logs the line that docs/warnings.md lists under name, with the fields for its name and link. The core has
@@ -18,3 +19,7 @@ func IsWarning(fields watermill.LogFields) bool {
 
 	return advice.IsWarning(name)
 }
+
+// IsRefusal reports whether the inbox has failed an attempt for a mistake of its handler. The event's next call would
+// wait for a minute.
+func IsRefusal(err error) bool { return refuse.Is(err) }

@@ -43,10 +43,8 @@ func TestKilledServiceOnWatermillSQL(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		service counter
-		lost    int
 	}{
 		{name: "loses nothing on plain Watermill", service: counter{Plain: true, SubscriberTx: true}},
-		{name: "is warned of losses in the subscriber's transaction", service: counter{SubscriberTx: true}, lost: 2},
 		{name: "loses nothing through ib.DB"},
 		{name: "loses nothing with its own transaction after the inbox", service: counter{OwnTx: true}},
 	} {
@@ -67,7 +65,7 @@ func TestKilledServiceOnWatermillSQL(t *testing.T) {
 
 				child := process.Start(t, counterVariable, dying)
 				require.Equal(t, "end", child.AwaitEnd(t), "signal: killed")
-				require.Equal(t, "warned", hasLogged(child, "warning=outer-transaction"), c.lost > 0)
+				require.Equal(t, "warned", hasLogged(child, "warning=outer-transaction"), false)
 			}
 
 			child := process.Start(t, counterVariable, spec)
@@ -76,7 +74,7 @@ func TestKilledServiceOnWatermillSQL(t *testing.T) {
 			})
 			child.Kill(t)
 
-			require.Equal(t, "movements", db.Int(t, r.sql(movements)), events-c.lost)
+			require.Equal(t, "movements", db.Int(t, r.sql(movements)), events)
 		})
 	}
 }

@@ -94,25 +94,30 @@ func bookInContextTx(ctx context.Context, in *instance, _ int) error {
 func TestTransactionBeforeTheInbox(t *testing.T) {
 	t.Parallel()
 
-	for name, carry := range map[string]carrier{"sql.Tx": bareTx, "a manager": newManagedTx} {
-		compare(t, comparison{
-			name: "is named at the first event, with " + name + " on the pool", engines: testdb.Servers,
-			run: func(t *testing.T, s *service) {
-				s.before = func(*instance) message.HandlerMiddleware { return inTransaction(s.pool, carry) }
-				s.start(t, bookInContextTx).deliver(t, 1, 1)
-			},
-			rows: movements, want: outcome{Rows: []string{"1"}}, warnings: []string{outerTxWarning},
+	for name, c := range map[string]struct {
+		carry  carrier
+		onPool bool
+	}{
+		"sql.Tx on the pool": {bareTx, true}, "a manager on the pool": {newManagedTx, true},
+		"sql.Tx on ib.DB": {bareTx, false}, "an ORM on ib.DB": {newORMSession, false},
+	} {
+		testdb.ForEach(t, testdb.Servers, "is refused with "+name, func(t *testing.T, db *testdb.DB) {
+			r, ib, log := newJoinedRepository(t, db)
+			if c.onPool {
+				r = &repository{DB: db.DB, tables: db}
+			}
+
+			handler := inTransaction(r, c.carry)(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				return nil, bookInContextTx(msg.Context(), &instance{repo: r}, 0)
+			}))
+
+			_, err := handler(message.NewMessage("1", nil))
+			require.ErrorNames(t, err, "give the middleware ib.DB() and add it after ib.Middleware")
+			require.Equal(t, "records", db.Count(t, "inbox"), 0)
+			require.Equal(t, "movements", db.Int(t, r.sql(movements)), 0)
+			log.RequireWarnings(t, outerTxWarning)
 		})
 	}
-
-	compare(t, comparison{
-		name: "is named at the first event, with an ORM on ib.DB", engines: testdb.Servers,
-		run: func(t *testing.T, s *service) {
-			s.before = func(in *instance) message.HandlerMiddleware { return inTransaction(in.repo, newORMSession) }
-			s.start(t, bookInContextTx).deliver(t, 1, 1)
-		},
-		rows: movements, want: outcome{Rows: []string{"1"}}, warnings: []string{outerTxWarning},
-	})
 
 	compare(t, comparison{
 		name: "still serves reads", engines: testdb.All, withoutTxLock: true,
@@ -128,18 +133,6 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 			}).deliver(t, events, 4)
 		},
 		rows: movements, want: oneMovementEach, warnings: []string{outerTxWarning},
-	})
-
-	testdb.ForEach(t, testdb.All, "fails on ib.DB with an error that names the order", func(t *testing.T, db *testdb.DB) {
-		r, ib, log := newJoinedRepository(t, db.WithoutTxLock(t))
-		handler := inTransaction(r, bareTx)(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			return nil, bookInContextTx(msg.Context(), &instance{repo: r}, 0)
-		}))
-
-		_, err := handler(message.NewMessage("1", nil))
-		require.ErrorNames(t, err, "add the middleware that begins it after ib.Middleware")
-		require.Equal(t, "records", db.Count(t, "inbox"), 0)
-		log.RequireWarnings(t, outerTxWarning)
 	})
 }
 

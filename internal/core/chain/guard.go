@@ -26,7 +26,7 @@ var insideWarnings = map[Parts]advice.Warning{
 	Unknown:      advice.UnknownInside,
 	Deduplicator: advice.Deduplicator.Warning,
 	PoolWrite:    advice.PoolWrite,
-	OuterTx:      advice.OuterTx,
+	OuterTx:      advice.OuterTx.Guess(),
 }
 
 // CallHandler calls the handler inside the transaction, and warns of the middlewares that should not run there.
@@ -34,6 +34,10 @@ func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 	member := process.MemberAt(attempt.From(msg.Context()))
 
 	outputs, found, err := observe(member, g.Handler, msg, g.calls.Next())
+	if member.IsRefused() { // the refusal has its own line
+		found &^= OuterTx
+	}
+
 	if found == 0 {
 		return outputs, err
 	}

@@ -74,6 +74,11 @@ var functions = map[string]Parts{
 	reflect.TypeFor[Parts]().PkgPath() + ".observe": boundary, // nameOf(observe) would be an initialization cycle
 }
 
+// isWatermillSQLs reports whether a context key belongs to watermill-sql, whose subscriber passes its transaction on.
+func isWatermillSQLs(key any) bool {
+	return strings.HasPrefix(reflect.TypeOf(key).PkgPath(), "github.com/ThreeDotsLabs/watermill-sql/")
+}
+
 func nameOf(function any) string {
 	return runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name()
 }

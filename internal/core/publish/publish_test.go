@@ -49,12 +49,12 @@ func keepUpperCase(k *keeper) *publish.Publishers {
 	return publish.New(publish.Host{
 		Detach: context.WithoutCancel, Closing: func() {},
 		Check: func(publish.Keeper, message.Publisher, string, []*message.Message) error { return nil },
-		Route: func(msg *message.Message, _ bool) publish.Keeper {
+		Route: func(msg *message.Message, _ bool) (publish.Keeper, error) {
 			if msg.UUID == strings.ToUpper(msg.UUID) {
-				return k
+				return k, nil
 			}
 
-			return nil
+			return nil, nil
 		},
 	})
 }

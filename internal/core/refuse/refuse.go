@@ -1,19 +1,29 @@
-// Package refuse keeps a service from losing or doubling events by a mistake that the inbox can see. start.go has the
-// settings that are refused at the start. Each refusal rests on a fact, and is an entry of
-// internal/advice/catalogue_refusals.go. A program waives a refusal by passing its name to inbox.WithoutWarnings.
+// Package refuse keeps a service from losing or doubling events by a mistake that the inbox can see. Each refusal rests
+// on a fact, and is an entry of internal/advice/catalogue_refusals.go. A program waives a refusal by passing its name to
+// inbox.WithoutWarnings.
+//
+//	start.go    refuses settings of Watermill's routers and clients, before a handler starts
+//	attempt.go  refuses what a running handler does, and fails its attempt whatever the handler makes of the error
+//	pauses.go   keeps the next call for a refused event from following at once
 package refuse
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Error is a refusal.
 type Error struct {
-	Rule advice.Refusal
+	rule advice.Refusal
+	what string // says what was refused, and why
 }
 
 func (e *Error) Error() string {
-	return fmt.Sprintf("%s; %s. %s; see %s", e.Rule.Problem, e.Rule.Fix, e.Rule.Waiver(), advice.Link(e.Rule.Name))
+	return fmt.Sprintf("%s; %s. %s; see %s", e.what, e.rule.Fix, e.rule.Waiver(), advice.Link(e.rule.Name))
 }
+
+// Is reports whether err wraps a refusal.
+func Is(err error) bool { return err != nil && errors.As(identity.Usable(err), new(*Error)) }

@@ -144,5 +144,5 @@ func (s *Start) refuse(rule advice.Refusal, kind, name string) error {
 	s.Advice.WarnAlways(rule.Warning, fmt.Errorf("the %s cannot start. %s", kind, rule.Waiver()),
 		watermill.LogFields{kind: name})
 
-	return fmt.Errorf("%s %q cannot start: %w", kind, name, &Error{Rule: rule})
+	return fmt.Errorf("%s %q cannot start: %w", kind, name, &Error{rule: rule, what: rule.Problem})
 }

@@ -162,6 +162,10 @@ func (s *Session) Explain(returned error) error {
 // NeedsGuards reports whether the session failed for a reason that [Handler.GuardsStatements] prevents.
 func (s *Session) NeedsGuards() bool { return errors.Is(s.knownFailure(), errIgnoredFailure) }
 
+// HasFailed reports whether the inbox has kept the transaction from continuing, for example after a query's timeout. A
+// statement that the server has rejected does not count.
+func (s *Session) HasFailed() bool { return s.reported.Load() != nil || s.knownFailure() != nil }
+
 // knownFailure returns the failure so far. Unlike Check, it looks for no new failure.
 func (s *Session) knownFailure() error {
 	s.mu.Lock()

@@ -39,10 +39,13 @@ func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 		return s.requireIsolation(sql.LevelSerializable)
 	}
 
-	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
+	err := fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
 		"raise it for this handler with inbox.WithConsumerTxOptions (on MySQL, always to Serializable); "+
 		"on PostgreSQL, first replace the handler's locking reads and advisory locks with an update of an existing row, "+
 		"in every writer that takes them, or the handler's reads miss the previous holder's writes", wanted, level)
+	s.fail(err) // a handler that only logs the error must not commit without this transaction's work
+
+	return err
 }
 
 // isolationReader is a dialect with several isolation levels. All transactions of other dialects are serializable.

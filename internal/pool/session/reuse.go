@@ -43,6 +43,7 @@ func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	defer s.mu.Unlock()
 
 	s.wrote.Store(false)
+	s.used.Store(false)
 	s.beginReads(h)
 
 	_, costly := s.dialect.(store.SpareKeeper) // omitting pays only where a savepoint costs a round trip

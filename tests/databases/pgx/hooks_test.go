@@ -194,6 +194,31 @@ func identities(ctx context.Context, pool anyPool, n int) string {
 
 var errDeclined = errors.New("declined")
 
+func TestOnlyAHookThatCannotRunIsRefused(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range hookCases {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s, pool := c.start(t)
+
+			_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				identities(msg.Context(), pool, 1) // ignores its errors
+
+				return nil, nil
+			})(message.NewMessage("order", nil))
+
+			if c.isSkipped {
+				require.ErrorNames(t, err, "could run as another tenant", "to AfterRelease")
+				s.requireRecorded(t, 0)
+			} else {
+				require.OK(t, err)
+			}
+		})
+	}
+}
+
 // https://github.com/jackc/pgx/issues/288
 func TestAHandlersStatementsGetThePoolsHooks(t *testing.T) {
 	t.Parallel()
@@ -205,7 +230,7 @@ func TestAHandlersStatementsGetThePoolsHooks(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/batches of %d", name, batchSize), func(t *testing.T) {
 				t.Parallel()
 
-				s, pool := c.start(t, inbox.WithBatching(batchSize))
+				s, pool := c.start(t, inbox.WithBatching(batchSize), inbox.WithoutWarnings("skipped-pool-hook"))
 
 				var onPool []string
 				for n := range tenants {
@@ -235,8 +260,6 @@ func TestAHandlersStatementsGetThePoolsHooks(t *testing.T) {
 				for n, want := range onPool {
 					require.Equal(t, "the next request", identities(t.Context(), pool, n), want)
 				}
-
-				require.Equal(t, "the hook is reported as skipped", s.Log.Count("pgx pool's hook") == 1, c.isSkipped)
 			})
 		}
 	}

@@ -75,7 +75,7 @@ func onPool(ctx context.Context, _ *pgxpool.Pool, pool *pgxinbox.Pool, fn func(c
 func (p place) run(t *testing.T, test func(t *testing.T, c caller)) *service {
 	t.Helper()
 
-	s := newService(t, 2)
+	s := newService(t, 2, inbox.WithoutWarnings("write-without-context"))
 
 	plain, err := pgxpool.New(t.Context(), s.DSN)
 	require.OK(t, err)

@@ -257,6 +257,8 @@ func (h *handlers) charge(msg *message.Message) error {
 		return h.chargeQuietly(msg)
 	}
 
+	defer msg.Ack() // as many handlers do
+
 	ctx := msg.Context()
 
 	if err := h.record(msg, "receipts"); err != nil {

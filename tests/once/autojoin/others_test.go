@@ -53,7 +53,7 @@ func TestTheWorkOfOthersStaysOutside(t *testing.T) {
 	})
 
 	on(t, testdb.Servers, "for a handler of an inbox on the same tables without the option", func(t *testing.T, s *service) {
-		plain := fixture.New(t, s.DB, fixture.Consumer("shipping"))
+		plain := fixture.New(t, s.DB, fixture.Consumer("shipping"), inbox.WithoutWarnings("write-without-context"))
 		recordFailure := func(context.Context) error { return errors.Join(s.write("failure"), errFailed) }
 
 		require.ErrorIs(t, s.handle(func(context.Context) error {

@@ -107,23 +107,25 @@ func TestBorrowedMessage(t *testing.T) {
 		w.requireRuns(t, 1)
 	})
 
-	testdb.ForEach(t, testdb.All, "acked by a handler that fails is reported as lost", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "acked as a loop's variable by a handler that fails is reported as lost", func(t *testing.T, db *testdb.DB) {
 		logger := fixture.NewLog()
 		ib, failure := newInbox(t, db, inbox.WithLogger(logger)), errors.New("failed")
 
-		_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
-			msg.Ack()
+		first := delivery("e1")
+		_, err := deliver(ib, func(*message.Message) ([]*message.Message, error) {
+			first.Ack()
 
 			return nil, failure
-		}, delivery("e1"))
+		}, first)
 		require.ErrorIs(t, err, failure)
 		require.Equal(t, "reports", len(logger.Warnings("lost")), 1)
 
 		recovered(func() {
-			_, _ = deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
-				msg.Ack()
+			second := delivery("e2")
+			_, _ = deliver(ib, func(*message.Message) ([]*message.Message, error) {
+				second.Ack()
 				panic("oops")
-			}, delivery("e2"))
+			}, second)
 		})
 		require.Equal(t, "reports", len(logger.Warnings("lost")), 2)
 	})
@@ -132,16 +134,21 @@ func TestBorrowedMessage(t *testing.T) {
 func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.All, "by InstantAck inside of the inbox", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "if the inbox cannot hold them back", func(t *testing.T, db *testdb.DB) {
 		logger := fixture.NewLog()
 		ib, w := newInbox(t, db, inbox.WithLogger(logger)), newWorker(db)
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
+		_, err := deliver(ib, middleware.InstantAck(w.handle), delivery("e1"))
 		require.OK(t, err)
 		require.Equal(t, "warnings", len(logger.Warnings("before its commit")), 0)
 
 		for _, id := range []string{"e2", "e3"} {
-			_, err := deliver(ib, middleware.InstantAck(w.handle), delivery(id))
+			original := delivery(id)
+			_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
+				original.Ack()
+
+				return w.handle(msg)
+			}, original)
 			require.OK(t, err)
 		}
 

@@ -6,7 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -39,6 +41,19 @@ func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, te
 		})
 	}
 }
+
+// onWaivedPool is onPool for a program that has waived the refusal of a write without a context.
+func onWaivedPool(t *testing.T, engines []testdb.Engine, size int, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+
+	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
+		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
+			test(t, newCounterService(t, db, size, inbox.WithBatching(batching), waiveWrites))
+		})
+	}
+}
+
+var waiveWrites = inbox.WithoutWarnings("write-without-context")
 
 // handleMany delivers n events to one handler at once.
 func (s *service) handleMany(t *testing.T, n int, fn func(ctx context.Context) error) []error {
@@ -95,25 +110,50 @@ func TestDroppedContext(t *testing.T) {
 
 	dropped := context.Background()
 
-	onPool(t, testdb.Servers, 5, "a write is reported once per call site, and still uses the pool", func(t *testing.T, s *service) {
+	onPool(t, testdb.All, 5, "a write is refused, and is reported once per call site", func(t *testing.T, s *service) {
 		var sites [3]atomic.Value
 
 		for _, err := range s.handleMany(t, 8, func(context.Context) error {
 			sites[0].Store(nextLine())
-			_, plain := s.joined.Exec(s.insert(), "plain")
+			_, _ = s.joined.Exec(s.insert(), "plain")
 			sites[1].Store(nextLine())
-			_, library := sqlx.NewDb(s.joined, s.Engine.Dialect.String()).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
+			_, _ = sqlx.NewDb(s.joined, s.Engine.Dialect.String()).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
 
-			return cmp.Or(plain, library, s.transact(dropped, func(tx *sql.Tx) error {
+			if s.Engine == testdb.SQLite { // a second transaction cannot begin
+				return nil
+			}
+
+			return s.transact(dropped, func(tx *sql.Tx) error {
 				sites[2].Store(nextLine())
 				return errorOf(tx.Exec(s.insert(), "in tx"))
-			}), errFailed)
+			})
 		}) {
-			require.ErrorIs(t, err, errFailed)
+			require.ErrorNames(t, err, "the write at "+sites[0].Load().(string), "was not sent")
 		}
 
-		require.Equal(t, "call sites", s.reportedSites(), []any{sites[0].Load(), sites[1].Load(), sites[2].Load()})
-		require.Equal(t, "the writes have survived", s.Effects(t)["in tx"] >= 8, true)
+		want := slices.DeleteFunc([]any{sites[0].Load(), sites[1].Load(), sites[2].Load()}, func(site any) bool { return site == nil })
+		require.Equal(t, "call sites", s.reportedSites(), want)
+		s.RequireOnce(t)
+	})
+
+	onWaivedPool(t, testdb.Servers, 5, "with a waiver, a write uses the pool in silence", func(t *testing.T, s *service) {
+		require.ErrorIs(t, s.handle(t, func(ctx context.Context) error {
+			separate := s.transact(dropped, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "in tx") })
+
+			return cmp.Or(s.write(dropped, "plain"), separate, errFailed)
+		}), errFailed)
+		require.Equal(t, "the writes have survived", slices.Sorted(maps.Keys(s.Effects(t))), []string{"in tx", "plain"})
+		s.Log.RequireWarnings(t)
+	})
+
+	onPool(t, testdb.Postgres, 5, "a statement that may not write rows is only reported", func(t *testing.T, s *service) {
+		require.OK(t, s.handle(t, func(context.Context) error {
+			return cmp.Or(
+				errorOf(s.joined.Exec("SELECT pg_notify('orders', 'placed')")),
+				errorOf(s.joined.Exec("CREATE TABLE IF NOT EXISTS "+s.Table("archive")+" (id integer)")),
+			)
+		}))
+		s.requireWarnings(t, "write without its context", 2)
 	})
 
 	onPool(t, testdb.All, 5, "correct code is not reported", func(t *testing.T, s *service) {
@@ -171,13 +211,13 @@ func TestDroppedContext(t *testing.T) {
 	for clause, engines := range map[string][]testdb.Engine{
 		"FOR UPDATE": testdb.Servers, "FOR NO KEY UPDATE": testdb.Postgres, "FOR SHARE": testdb.Postgres, "LOCK IN SHARE MODE": {testdb.MySQL},
 	} {
-		onPool(t, engines, 5, "a read with "+clause+" is reported before any write", func(t *testing.T, s *service) {
+		onPool(t, engines, 5, "a read with "+clause+" is refused", func(t *testing.T, s *service) {
 			var site string
 
-			require.OK(t, s.handle(t, func(context.Context) error {
+			require.ErrorNames(t, s.handle(t, func(context.Context) error {
 				site = nextLine()
 				return s.joined.QueryRow(s.readCounter(clause)).Scan(new(int))
-			}))
+			}), "the locking read at", `WithoutWarnings("read-without-context")`)
 			require.Equal(t, "call sites", s.reportedSites(), []any{site})
 			s.Log.RequireWarnings(t, "read without its context")
 		})
@@ -250,7 +290,7 @@ func TestDroppedContext(t *testing.T) {
 		require.OK(t, require.Await(t, "the duplicate", duplicate))
 	})
 
-	onPool(t, testdb.All, 5, "a write that waits for the handler's lock fails the attempt, even if that is ignored", func(t *testing.T, s *service) {
+	onWaivedPool(t, testdb.All, 5, "a write that waits for the handler's lock fails the attempt, even if that is ignored", func(t *testing.T, s *service) {
 		var site atomic.Value
 
 		for _, err := range s.handleMany(t, 2, func(ctx context.Context) error {
@@ -282,7 +322,7 @@ func TestDroppedContext(t *testing.T) {
 		s.requireWarnings(t, "", 0)
 	})
 
-	onPool(t, testdb.All, 5, "waiting for the handler's lock counts towards WithMaxAttempts", func(t *testing.T, s *service) {
+	onWaivedPool(t, testdb.All, 5, "waiting for the handler's lock counts towards WithMaxAttempts", func(t *testing.T, s *service) {
 		var calls atomic.Int64
 
 		router := message.NewDefaultRouter(nil)
@@ -304,7 +344,7 @@ func TestDroppedContext(t *testing.T) {
 		require.Equal(t, "increments", s.count(t), 0)
 	})
 
-	onPool(t, testdb.Servers, 5, "a slow statement, and a wait for another lock, are not interrupted", func(t *testing.T, s *service) {
+	onWaivedPool(t, testdb.Servers, 5, "a slow statement, and a wait for another lock, are not interrupted", func(t *testing.T, s *service) {
 		sleep := "SELECT pg_sleep(0.8)"
 		if s.Engine == testdb.MySQL {
 			sleep = "SELECT sleep(0.8)"
@@ -327,7 +367,7 @@ func TestDroppedContext(t *testing.T) {
 		db := asLimitedUser(t, s.DB)
 		db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check / 10 })
 
-		limited := newService(t, db)
+		limited := newService(t, db, waiveWrites)
 		limited.SetMaxOpenConns(5)
 		require.ErrorNames(t, limited.handle(t, func(ctx context.Context) error {
 			return cmp.Or(errorOf(limited.joined.ExecContext(ctx, s.increment())), errorOf(limited.joined.Exec(s.increment())))
@@ -351,27 +391,49 @@ func TestDroppedContextWithPgx(t *testing.T) {
 		return pool, pgxinbox.NewPool(s.Inbox, pool)
 	}
 
-	onPool(t, engines, 5, "each write is reported, uses the pool and releases its connection", func(t *testing.T, s *service) {
+	onPool(t, engines, 5, "each kind of write is refused, and releases its connection", func(t *testing.T, s *service) {
+		pool, joined := open(t, s, 2)
+
+		var batch pgx.Batch
+
+		batch.Queue("SELECT pg_notify('orders', 'placed')")
+		batch.Queue(s.increment())
+
+		for _, write := range []func(){
+			func() { _, _ = joined.Exec(dropped, s.increment()) },
+			func() { _ = joined.QueryRow(dropped, s.increment()+" RETURNING n").Scan(new(int)) },
+			func() { _ = joined.QueryRow(dropped, s.readCounter("FOR UPDATE")).Scan(new(int)) },
+			func() { _ = joined.SendBatch(dropped, &batch).Close() },
+			func() {
+				_, _ = joined.CopyFrom(dropped, pgx.Identifier{s.Schema, "effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"copied"}}))
+			},
+			func() {
+				_ = pgx.BeginFunc(dropped, joined, func(tx pgx.Tx) error { return errorOf(tx.Exec(dropped, s.increment())) })
+			},
+		} {
+			require.ErrorNames(t, s.handle(t, func(context.Context) error {
+				write()
+
+				return nil
+			}), "dropped_test.go:", "lacks its handler's context")
+		}
+
+		s.RequireOnce(t)
+		require.Equal(t, "increments", s.count(t), 0)
+		require.Equal(t, "connections in use", pool.Stat().AcquiredConns(), 0)
+	})
+
+	onWaivedPool(t, engines, 5, "with a waiver, each write uses the pool and releases its connection", func(t *testing.T, s *service) {
 		pool, joined := open(t, s, 2)
 
 		require.ErrorIs(t, s.handleMany(t, 1, func(context.Context) error {
 			return cmp.Or(useAllOfPgx(dropped, s, joined), errFailed)
 		})[0], errFailed)
 		s.RequireOnce(t, pgxEffects...)
-		s.requireWarnings(t, "without its context", 6)
 		require.Equal(t, "connections in use", pool.Stat().AcquiredConns(), 0)
 	})
 
-	onPool(t, engines, 5, "a locking read is reported before any write", func(t *testing.T, s *service) {
-		_, joined := open(t, s, 2)
-
-		require.OK(t, s.handle(t, func(context.Context) error {
-			return joined.QueryRow(dropped, s.readCounter("FOR UPDATE")).Scan(new(int))
-		}))
-		s.Log.RequireWarnings(t, "read without its context")
-	})
-
-	onPool(t, engines, 5, "each kind of write fails on the handler's lock", func(t *testing.T, s *service) {
+	onWaivedPool(t, engines, 5, "each kind of write fails on the handler's lock", func(t *testing.T, s *service) {
 		_, joined := open(t, s, 2)
 
 		var batch pgx.Batch

@@ -214,7 +214,7 @@ func TestOwnTransactions(t *testing.T) {
 				s.transact(t.Context(), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "by mistake") }),
 				s.transact(inbox.WithoutTx(ctx), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "on purpose") }),
 			)
-		}), "BeginTx(msg.Context()")
+		}), "was begun without the handler's context", "pass msg.Context()")
 		s.RequireOnce(t, "on purpose")
 	})
 

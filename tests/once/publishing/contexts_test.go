@@ -29,14 +29,16 @@ func TestContexts(t *testing.T) {
 		s.Log.RequireWarnings(t)
 	})
 
-	onOneDialect(t, "a dropped context publishes at once, and is reported once", func(t *testing.T, s *service) {
-		for range 2 {
-			require.ErrorIs(t, s.Handle("e1", func(context.Context) error {
-				return errors.Join(s.events.Publish("paid", message.NewMessage("o1", []byte("dropped"))), errFailed)
-			}), errFailed)
+	onOneDialect(t, "a dropped context is refused, and is reported once", func(t *testing.T, s *service) {
+		for _, id := range []string{"e1", "e2"} {
+			require.ErrorNames(t, s.Handle(id, func(context.Context) error {
+				_ = s.events.Publish("paid", message.NewMessage("o1", []byte("dropped")))
+
+				return nil
+			}), "the message at", "contexts_test.go:", "lacks its handler's context")
 		}
 
-		s.broker.require(t, "paid:dropped", "paid:dropped")
+		s.broker.require(t)
 		s.Log.RequireWarnings(t, "without its context")
 	})
 

@@ -60,12 +60,11 @@ func TestCaveatsOfRemedies(t *testing.T) {
 		problem: "0 effects",
 		want:    "1 effects",
 	}, {
-		name:    "publishing messages that were returned",
-		page:    "docs/warnings.md",
-		quotes:  []string{"publishing them needs three changes."},
-		run:     publishFormerOutputs,
-		problem: "2 invoices, correlated: false, warnings [publish-without-context unkept-outputs]",
-		want:    "1 invoices, correlated: true, warnings []",
+		name:   "publishing messages that were returned",
+		page:   "docs/warnings.md",
+		quotes: []string{"publishing them needs three changes."},
+		run:    publishFormerOutputs,
+		want:   "1 invoices, correlated: true, warnings []",
 	}})
 }
 
@@ -250,23 +249,14 @@ func publishFormerOutputs(t *testing.T, s *shop) string {
 	handle := func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error {
 			invoice := message.NewMessage(watermill.NewUUID(), nil)
-			if s.follows {
-				invoice.SetContext(msg.Context())
-				middleware.SetCorrelationID(middleware.MessageCorrelationID(msg), invoice)
-			}
+			invoice.SetContext(msg.Context())
+			middleware.SetCorrelationID(middleware.MessageCorrelationID(msg), invoice)
 
 			return errors.Join(s.charge(msg), s.events.Publish("invoices", invoice), s.failOnce(msg))
 		})
 	}
 
-	if s.follows {
-		s.router.AddConsumerHandler("billing", "orders", stored, handle)
-	} else {
-		s.router.AddHandler("billing", "orders", stored, "invoices", s.events, func(msg *message.Message) ([]*message.Message, error) {
-			return nil, handle(msg)
-		})
-	}
-
+	s.router.AddConsumerHandler("billing", "orders", stored, handle)
 	s.run()
 
 	order := newOrder(0)

@@ -24,10 +24,10 @@ func TestAdviceInErrors(t *testing.T) {
 		start   func(s *auditedShop) // follows the advice if s.follows is set
 		advice  string
 	}{
-		{"a write behind the handler's lock", all, auditBehindOwnLock, "; pass msg.Context()"},
-		{"a write without a connection", all, auditOnAFullPool, "pool of 1; pass msg.Context()"},
+		{"a write behind the handler's lock", all, auditBehindOwnLock, "pass msg.Context()"},
+		{"a write without a connection", all, auditOnAFullPool, "pass msg.Context()"},
 		{"a read without a connection", all, readOnAFullPool, "if it only reads, raise SetMaxOpenConns to 3"},
-		{"a transaction without the context", withServer, auditInOwnTx, "begin it with BeginTx(msg.Context(), …)"},
+		{"a transaction without the context", withServer, auditInOwnTx, "begun without the handler's context"},
 		{"a goroutine beside a transaction", all, auditOnTheSameTx, "let the goroutine use the same sql.Tx"},
 		{"a goroutine before a commit", all, auditAfterTheTx, "end the transaction first"},
 		{"a message beside InTx", all, remindInsideInTx, "publish on the goroutine of the InTx"},

@@ -33,12 +33,11 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		run:  guideAllMiddlewares,
 		want: "6 effects, 0 repeated, 1 poisoned, 6 sent",
 	}, {
-		name:    "retrying before the inbox",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"Your own middleware that retries or hides errors | before"},
-		run:     guideOwnRetry,
-		problem: "repeated writes: true",
-		want:    "repeated writes: false",
+		name:   "retrying before the inbox",
+		page:   "docs/getting-started.md",
+		quotes: []string{"Your own middleware that retries or hides errors | before"},
+		run:    guideOwnRetry,
+		want:   "repeated writes: false",
 	}, {
 		name:    "adding the breaker before the inbox",
 		page:    "docs/getting-started.md",
@@ -61,7 +60,7 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 			"It must restore the message's context when it returns",
 		},
 		run:     guideOwnTransaction,
-		problem: "0 effects, 0 repeated, 0 poisoned",
+		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
 	}, {
 		name: "publishing collected events after the inbox",

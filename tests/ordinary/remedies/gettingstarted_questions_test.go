@@ -51,12 +51,11 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 		run:     func(t *testing.T, s *shop) string { return findNewPosts(t, s, "clock_timestamp()") },
 		want:    "1 new posts",
 	}, {
-		name:    "joining a library that drops the context", // tests/stacks runs watermill-sql v3
-		page:    "docs/data-layers.md",
-		quotes:  []string{"Give it `ib.DB()`, and add `WithAutoJoin`"},
-		run:     writeThroughALibrary,
-		problem: "map[message:2]",
-		want:    "map[message:1]",
+		name:   "joining a library that drops the context", // tests/stacks runs watermill-sql v3
+		page:   "docs/data-layers.md",
+		quotes: []string{"Give it `ib.DB()`, and add `WithAutoJoin`"},
+		run:    writeThroughALibrary,
+		want:   "map[message:1]",
 	}, {
 		name:    "marking work as done after the commit",
 		page:    "docs/getting-started.md",

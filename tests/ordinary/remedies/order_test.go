@@ -100,11 +100,7 @@ func TestOrder(t *testing.T) {
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.start(func(msg *message.Message) error {
-				next := msg.Copy()
-				if s.follows {
-					next = msg.CopyWithContext()
-				}
-
+				next := msg.CopyWithContext()
 				next.UUID = watermill.NewUUID()
 				next.Metadata.Set("event_id", next.UUID)
 
@@ -115,8 +111,7 @@ func TestOrder(t *testing.T) {
 
 			return fmt.Sprint("extra copies: ", s.broker.distinct("copies") > orders)
 		},
-		problem: "extra copies: true",
-		want:    "extra copies: false",
+		want: "extra copies: false",
 	}})
 }
 

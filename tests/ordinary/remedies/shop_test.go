@@ -62,6 +62,7 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 
 	pool, outage := openWithOutage(t, db)
 	pool.SetMaxOpenConns(20)
+	pool.SetDuration(t, "Refusal", time.Millisecond)
 	pool.SetDuration(t, "Poll", 100*time.Millisecond)
 	pool.SetDuration(t, "MaxProbeBackoff", 100*time.Millisecond)
 

@@ -141,12 +141,7 @@ func TestStoreThenProcess(t *testing.T) {
 			s.openForSlowHandler()
 			s.addSlowHandler(func(msg *message.Message) error {
 				publish := s.troubled(func(msg *message.Message) error {
-					receipt := message.NewMessage(watermill.NewUUID(), msg.Payload)
-					if s.follows {
-						receipt.SetContext(msg.Context())
-					}
-
-					return s.events.Publish("receipts", receipt)
+					return s.events.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload))
 				})
 
 				return inbox.InTx(msg.Context(), func(*sql.Tx) error { return publish(msg) })
@@ -157,8 +152,7 @@ func TestStoreThenProcess(t *testing.T) {
 
 			return fmt.Sprint("extra receipts: ", s.broker.distinct("receipts") > orders)
 		},
-		problem: "extra receipts: true",
-		want:    "extra receipts: false",
+		want: "extra receipts: false",
 	}, {
 		name:   "limiting an attempt",
 		page:   "docs/store-then-process.md",

@@ -28,7 +28,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 		quotes:  []string{"Run the handler's statements on `ib.DB()` instead of that transaction."},
 		engines: []testdb.Engine{testdb.MySQL, testdb.PQ},
 		run:     chargeBehindWatermillSQL,
-		problem: "0 effects, 0 repeated, 0 poisoned",
+		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "sending no COMMIT statement",
@@ -37,13 +37,6 @@ func TestTheHandlersTransaction(t *testing.T) {
 		run:     commitHalfway,
 		problem: "8 effects, 0 repeated, 0 poisoned",
 		want:    "16 effects, 0 repeated, 0 poisoned",
-	}, {
-		name:    "leaving the ack to the router",
-		page:    "docs/getting-started.md",
-		quotes:  []string{"**Remove `msg.Ack()` from your handlers**"},
-		run:     ackInTheHandler,
-		problem: "all charged: false",
-		want:    "all charged: true",
 	}, {
 		name:    "wrapping the driver's error",
 		page:    "docs/data-layers.md",
@@ -179,28 +172,6 @@ func commitHalfway(_ *testing.T, s *shop) string {
 
 		return s.write(ctx, "invoice "+string(msg.Payload))
 	})
-}
-
-// ackInTheHandler delivers no duplicates, because a broker does not redeliver an acked message.
-func ackInTheHandler(t *testing.T, s *shop) string {
-	s.open()
-	s.start(func(msg *message.Message) error {
-		if !s.follows {
-			msg.Ack()
-		}
-
-		return s.charge(msg)
-	})
-
-	for number := range orders {
-		s.deliver(newOrder(number))
-	}
-
-	require.Eventually(t, "the end of all deliveries", func() bool {
-		return len(s.db.Effects(t))+s.broker.distinct("poison") == orders
-	})
-
-	return fmt.Sprint("all charged: ", s.summary() == allOnce)
 }
 
 func wrapAConflict(t *testing.T, s *shop) string {

@@ -44,7 +44,7 @@ func TestFixesInWarnings(t *testing.T) {
 	}, {
 		name:   "lost-after-ack",
 		page:   "docs/warnings.md",
-		quotes: []string{"leave the ack to the router, and publish the event again"},
+		quotes: []string{"ack only the message that the handler gets, and publish the event again"},
 		run:    republishAfterRemovingOwnAck,
 		want:   "1 effects, 0 repeated, 0 poisoned",
 	}, {
@@ -169,7 +169,7 @@ func republishAfterRemovingOwnAck(t *testing.T, s *shop) string {
 	old.open()
 	old.middlewares = []message.HandlerMiddleware{old.ib.Middleware}
 
-	return s.republishOrderLostBy(old, ackAndFail, "lost-after-ack")
+	return s.republishOrderLostBy(old, old.ackDeliveredAndFail(), "lost-after-ack")
 }
 
 // republishOrderLostBy lets old lose an order and log the warning. It then delivers that order to the README's service.

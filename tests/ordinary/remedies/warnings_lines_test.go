@@ -3,6 +3,7 @@ package remedies_test
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -108,19 +109,26 @@ func TestTheLineOfAFailureAfterAnAck(t *testing.T) {
 		run:     republishBesideAPoisonCopy,
 		problem: "1 effects, 1 repeated, 0 poisoned",
 		want:    "1 effects, 0 repeated, 0 poisoned",
-	}, {
-		name:   "under Subscriber",
-		page:   "docs/warnings.md",
-		quotes: []string{"publish the event again with the same id"},
-		run:    republishAfterAnAckUnderSubscriber,
-		want:   "1 effects, 0 repeated, 0 poisoned",
 	}})
 }
 
-func ackAndFail(msg *message.Message) error {
-	msg.Ack()
+// ackDeliveredAndFail returns a handler that acks the delivered message instead of its parameter, as a closure in a loop can.
+func (s *shop) ackDeliveredAndFail() message.NoPublishHandlerFunc {
+	var delivered atomic.Pointer[message.Message]
 
-	return errFirstAttempt
+	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			delivered.Store(msg)
+
+			return h(msg)
+		}
+	})
+
+	return func(*message.Message) error {
+		delivered.Load().Ack()
+
+		return errFirstAttempt
+	}
 }
 
 func republishBesideAPoisonCopy(t *testing.T, s *shop) string {
@@ -128,7 +136,7 @@ func republishBesideAPoisonCopy(t *testing.T, s *shop) string {
 
 	old := newShop(t, s.db, false)
 	old.open()
-	stop := old.start(ackAndFail)
+	stop := old.start(old.ackDeliveredAndFail())
 	old.deliver(order)
 	require.Eventually(t, "the poison copy", func() bool { return old.broker.distinct("poison") == 1 })
 	stop()
@@ -144,25 +152,6 @@ func republishBesideAPoisonCopy(t *testing.T, s *shop) string {
 	}
 
 	s.deliver(order)
-
-	return s.summary()
-}
-
-func republishAfterAnAckUnderSubscriber(t *testing.T, s *shop) string {
-	order := newOrder(0)
-
-	old := newShop(t, s.db, false)
-	old.open()
-	stop := old.startStoredBilling(ackAndFail)
-	old.deliver(order)
-	old.awaitWarning("lost-after-ack")
-	s.db.AwaitEmptyQueue(t)
-	stop()
-
-	s.open()
-	s.startStoredBilling(s.charge)
-	s.deliver(order)
-	s.db.AwaitEmptyQueue(t)
 
 	return s.summary()
 }

@@ -33,12 +33,6 @@ func TestProceduresInWarnings(t *testing.T) {
 		problem: "2 effects, 1 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "lost-after-ack under Subscriber",
-		page:   "docs/warnings.md",
-		quotes: []string{"The inbox skips events on record"},
-		run:    forgetAnOrderThatItsHandlerAcked,
-		want:   "1 effects, 0 repeated, 0 poisoned",
-	}, {
 		name:   "subscriber-stopped",
 		page:   "docs/warnings.md",
 		quotes: []string{"Stored messages wait too. Restart the service"},
@@ -123,37 +117,6 @@ func undoHalfAnOrder(t *testing.T, s *shop) string {
 		return s.write(msg.Context(), "parcel")
 	})
 	s.deliver(order)
-
-	return s.summary()
-}
-
-func forgetAnOrderThatItsHandlerAcked(t *testing.T, s *shop) string {
-	order := newOrder(0)
-
-	old := newShop(t, s.db, false)
-	old.open()
-	old.middlewares = []message.HandlerMiddleware{old.ib.Middleware}
-
-	subscriber, err := old.ib.Subscriber("billing", old.source)
-	require.OK(t, err)
-
-	old.router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
-		msg.Ack()
-
-		return errFirstAttempt
-	})
-	stop := old.run()
-	old.deliver(order)
-	old.awaitWarning("lost-after-ack")
-	s.db.AwaitEmptyQueue(t)
-	stop()
-
-	s.open()
-	s.forgetBillingOf(order)
-	queue := s.subscribeAsConsumer("billing", "invoice")
-	s.run()
-	queue.Deliver(t, order.Copy())
-	s.db.AwaitEmptyQueue(t)
 
 	return s.summary()
 }

@@ -19,15 +19,14 @@ func TestALockingReadWithoutTheContext(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "passing the context",
 		page:    "docs/warnings.md",
-		quotes:  []string{"the lock ends before the handler's commit, so concurrent handlers can **lose updates**."},
+		quotes:  []string{"a statement of `ib.DB()` or `pgxinbox.NewPool` that certainly writes or locks rows"},
 		engines: withRowLocks,
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 
 			return lockAnAccount(s, s.follows)
 		},
-		problem: "locked: false, warnings [read-without-context]",
-		want:    "locked: true, warnings []",
+		want: "locked: true, warnings []",
 	}, {
 		name:    "adding WithAutoJoin",
 		engines: withRowLocks,

@@ -225,7 +225,12 @@ func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) 
 		subscriber, err = ib.Subscriber("billing", subscriber, backoff, inbox.WithLease(time.Hour))
 	}
 
-	router.AddHandler("billing", "orders", subscriber, "invoices", s, s.handle)
+	publishTopic := "invoices"
+	if s.usesInTx { // InTx refuses a handler with a publish topic
+		publishTopic = ""
+	}
+
+	router.AddHandler("billing", "orders", subscriber, publishTopic, s, s.handle)
 
 	return err
 }

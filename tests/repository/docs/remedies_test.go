@@ -27,6 +27,7 @@ var referenceTables = []string{
 	"| Page | Topic |",
 	"| The handler | PostgreSQL, 1 ms | MariaDB, 1 ms |",
 	"| The handler's message | Its context is cancelled |",
+	"| The handler acks, and | The message |", // tests/once/habits runs each row
 	"| The publisher's failure | The event is |",
 	// _examples/datalayers, tests/stacks and tests/once/joining run these libraries.
 	"| Library | The pool for `inbox.New` | Set-up |",

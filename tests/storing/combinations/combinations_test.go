@@ -52,6 +52,9 @@ var wirings = []wiring{
 	wire(viaMiddleware, ordinary, plugin, outputs, batching, oneConnection, droppedContext),
 	wire(viaMiddleware, ordinary, plugin, outputs, emptyTopic),
 	wire(viaAddHandler, storeOnFailure, outputs, emptyTopic),
+	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck),
+	wire(viaMiddleware, storeFirst, outputs, ownAck),
+	wire(viaInTx, storeOrdered, plugin, publishing, ownAck),
 }
 
 func TestHistories(t *testing.T) {

@@ -96,7 +96,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
-	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic,
+	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -137,6 +137,11 @@ var (
 	heartbeat = &feature{name: "heartbeat"}
 	// droppedContext writes and publishes without the context. The model ignores this feature, so it must change no result.
 	droppedContext = &feature{name: "WithAutoJoin", option: inbox.WithAutoJoin(), fits: func(w wiring) bool { return !w.has(boundSession) }}
+	// ownAck makes the handler ack first. The model ignores this feature. Without a subscriber of the inbox, a failure before the write
+	// would be a drop on purpose, so that handler does not ack.
+	ownAck = &feature{name: "own ack", fits: func(w wiring) bool {
+		return (w.wrapsHandler() || w.has(plugin)) && (w.mode != ordinary || !w.has(batchHandler))
+	}}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}
 )

@@ -64,6 +64,10 @@ func (s *service) newHandler() message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx, script := msg.Context(), s.scriptOf(msg.UUID)
 
+		if s.has(ownAck) && (s.mode != ordinary || !script.early) {
+			msg.Ack()
+		}
+
 		msg.Metadata.Set("effect", string(msg.Payload))
 		clear(msg.Payload) // as decrypting in place would
 

@@ -119,16 +119,17 @@ func TestMiddleware(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	}))
 
-	testdb.ForEachDialect(t, "completes a message that its handler acks itself, and forgets it if the handler then fails, so that it can be published again", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
-		s := serve(t, db.New(t, inbox.WithLogger(logger)), func(_ int, msg *message.Message) ([]*message.Message, error) {
+	testdb.ForEachDialect(t, "completes a message that its handler acks itself, and retries it if the handler then fails", pollingOften(func(t *testing.T, db *testdb.DB) {
+		var hasFailed atomic.Bool
+
+		s := serve(t, db.New(t), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			if err := write(db, msg, nil); err != nil {
 				return nil, err
 			}
 
 			msg.Ack()
 
-			if msg.UUID == "failed" {
+			if msg.UUID == "failed" && !hasFailed.Swap(true) {
 				return nil, errBroken
 			}
 
@@ -136,13 +137,9 @@ func TestMiddleware(t *testing.T) {
 		}, 0)
 
 		s.store(t, "acked", "failed")
-		awaitFinished(t, db, "acked")
-		require.Eventually(t, "the failed event is forgotten", func() bool {
-			return db.Count(t, "inbox") == 1
-		})
-		s.requireRuns(t, 2)
-		db.RequireOnce(t, "acked")
-		requireLogged(t, logger, "lost an event", "failed", errBroken.Error())
+		awaitFinished(t, db, "acked", "failed")
+		s.requireRuns(t, 3)
+		db.RequireOnce(t, "acked", "failed")
 	}))
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "lets other messages pass while a handler continues after its own ack", func(

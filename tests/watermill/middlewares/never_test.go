@@ -35,26 +35,16 @@ func TestInstantAck(t *testing.T) {
 		s.requireNothing(t)
 	})
 
-	t.Run("danger: inside, the message is acked before the commit, and lost when the handler fails", func(t *testing.T) {
+	t.Run("inside, the ack waits for the commit, so a handler that fails after a write runs again", func(t *testing.T) {
 		t.Parallel()
 
-		var (
-			s  = newStation(t)
-			ib = s.db.New(t)
-			w  = s.failing(1)
-			l  log
-		)
+		s := newStation(t)
+		w := s.failing(1)
 
-		s.start(t, w, l.middleware, ib.Middleware, middleware.InstantAck)
+		s.start(t, w, s.db.New(t).Middleware, middleware.InstantAck)
 		s.publish(t, newOrder("e1"))
-
-		require.Eventually(t, "the delivery ended", func() bool { return len(l.deliveries()) == 1 })
-
-		if l.deliveries()[0] == nil {
-			t.Error("the handler did not fail")
-		}
-
-		s.requireNothing(t)
+		s.db.AwaitEffects(t, "e1")
+		w.requireRuns(t, 2)
 	})
 }
 
