@@ -8,7 +8,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/core/interrupt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
@@ -83,17 +82,11 @@ func (s *subscription) awaitAnswer(d *delivery) (acked, ok bool) {
 
 	start := time.Now()
 	slow := s.settings.slowAfter()
-	ended := d.ctx.Done()
-
-	var endedAt time.Time // zero until this loop has seen the end of the message's context
 
 	for {
 		select {
-		case <-ended:
-			ended = nil
-			endedAt = time.Now()
 		case <-d.Message.Acked():
-			d.ackedAtEnd = d.ctx.Err() != nil && (endedAt.IsZero() || time.Since(endedAt) <= interrupt.ReactionTime)
+			d.ackedAtEnd = d.ctx.Err() != nil
 
 			return true, true
 		case <-d.Message.Nacked():

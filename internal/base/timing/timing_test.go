@@ -43,6 +43,7 @@ func TestDefaultHasTheDocumentedDurations(t *testing.T) {
 		"Poll":          {d.Poll, time.Second},
 		"CloseGrace":    {d.CloseGrace, 10 * time.Second},
 		"CloseTimeout":  {d.CloseTimeout, 30 * time.Second},
+		"Overtime":      {d.Overtime, 3 * time.Minute},
 		"Step":          {d.Step, 10 * time.Second},
 		"Idle":          {d.Idle, time.Minute},
 		"UpkeepWarning": {d.UpkeepWarning, time.Minute},

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 )
 
 // Routers are the routers that have the plugin of one inbox. It is safe for concurrent use.
@@ -38,7 +41,9 @@ func (rs *Routers) Add(r *message.Router) {
 		Router:        r,
 		subscriptions: make(map[*subscription]bool),
 		unassigned:    make(map[string]int),
+		subscribers:   make(map[string]routed.Subscriber),
 	}
+	inspect.OnStart(r, followed.inspectSubscribers)
 	r.AddSubscriberDecorators(func(sub message.Subscriber) (message.Subscriber, error) {
 		return subscriber{sub, followed}, nil
 	})

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 )
 
 // router follows one Watermill router that has the plugin. Watermill does not announce a router's start or end, so the
@@ -22,14 +25,37 @@ type router struct {
 	begun         int // the number of subscriptions so far
 	// unassigned has the handlers that have had no message, each with the number of the first subscription that could
 	// belong to it.
-	unassigned map[string]int
-	unanswered inFlight // the messages of ended subscriptions
-	stopWork   func()
+	unassigned  map[string]int
+	unanswered  inFlight // the messages of ended subscriptions
+	stopWork    func()
+	subscribers map[string]routed.Subscriber // by handler
 }
 
 type subscription struct {
 	number  int    // 1 for the first subscription of its router
 	handler string // "" until the first message
+}
+
+// inspectSubscribers runs before handlers start. Later, the router's decorators may hide their subscribers.
+func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
+	r.all.mu.Lock()
+	defer r.all.mu.Unlock()
+
+	for _, h := range handlers {
+		r.subscribers[h.Name] = routed.Subscriber{
+			Redelivers:       inspect.Redelivers(h.Subscriber),
+			LimitsDeliveries: inspect.LimitsDeliveries(h.Subscriber),
+		}
+	}
+
+	return nil
+}
+
+func (r *router) subscriberOf(handler string) routed.Subscriber {
+	r.all.mu.Lock()
+	defer r.all.mu.Unlock()
+
+	return r.subscribers[handler]
 }
 
 // begin adds a subscription. It runs inside Router.RunHandlers, whose lock makes Router.Handlers safe.

@@ -85,6 +85,7 @@ func TestACallInADeployment(t *testing.T) {
 		deployment
 		want results
 	}{
+		// closeSignal hides the subscriber's settings, so no redelivery is certain. See TestACallInAShutdown.
 		"ends with its context":                  {deployment{}, results{right, right, right}},
 		"and the handler is late":                {deployment{isLate: true}, results{lost, right, right}},
 		"and the error also wraps nothing":       {deployment{isLate: true, wrapsNothing: true}, results{lost, right, right}},

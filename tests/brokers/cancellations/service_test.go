@@ -67,8 +67,18 @@ func hangUntilOwnTimeout(ctx context.Context, number int32) error {
 	return hang(ctx, number)
 }
 
+// mode is a way to add the inbox to a handler.
+type mode string
+
+const (
+	underMiddleware mode = ""
+	underAddHandler mode = "AddHandler"
+	underSubscriber mode = "Subscriber"
+)
+
 // wiring is a service's choice of middlewares and of errors to return.
 type wiring struct {
+	mode           mode
 	policy         policy
 	isPlain        bool // it has no inbox
 	hasPoisonQueue bool // and Retry and Timeout
@@ -93,6 +103,7 @@ func newService(t *testing.T, w wiring) *service {
 
 	db := testdb.OpenWithEffects(t, testdb.PQ)
 	db.SetDuration(t, "Grace", 200*time.Millisecond)
+	db.SetDuration(t, "Overtime", 400*time.Millisecond)
 
 	return &service{wiring: w, db: db, topic: "orders_" + strings.ToLower(watermill.NewULID())}
 }
@@ -104,8 +115,10 @@ func (s *service) start(t *testing.T, sub message.Subscriber) (stop func()) {
 	router, pool := running.NewRouter(t), s.db.DB
 	router.AddMiddleware(s.countFailures)
 
+	var ib *inbox.Inbox
+
 	if !s.isPlain {
-		ib := fixture.New(t, s.db, inbox.WithTxTimeout(require.Patience+10*time.Second)).Inbox
+		ib = fixture.New(t, s.db).Inbox
 		pool = ib.DB()
 
 		router.AddMiddleware(append(s.inFront(t), ib.Middleware)...)
@@ -118,7 +131,7 @@ func (s *service) start(t *testing.T, sub message.Subscriber) (stop func()) {
 		router.AddMiddleware(middleware.Timeout(require.Patience))
 	}
 
-	router.AddConsumerHandler("reminders", s.topic, sub, func(msg *message.Message) error {
+	handle := func(msg *message.Message) error {
 		ctx := msg.Context()
 
 		// The write ignores Timeout, which is short for the sake of the call.
@@ -128,7 +141,23 @@ func (s *service) start(t *testing.T, sub message.Subscriber) (stop func()) {
 		}
 
 		return s.callOptionally(ctx)
-	})
+	}
+
+	var err error
+
+	switch s.mode {
+	case underAddHandler:
+		_, err = ib.AddConsumerHandler(router, "reminders", s.topic, sub, handle)
+	case underSubscriber:
+		sub, err = ib.Subscriber("reminders", sub)
+		require.OK(t, err)
+
+		fallthrough
+	case underMiddleware:
+		router.AddConsumerHandler("reminders", s.topic, sub, handle)
+	}
+
+	require.OK(t, err)
 
 	return running.Run(t, router)
 }
@@ -193,6 +222,11 @@ func (s *service) publishEvents(t *testing.T, pub message.Publisher) {
 	for _, id := range events {
 		require.OK(t, pub.Publish(s.topic, message.NewMessage(id, []byte("{}"))))
 	}
+}
+
+func (s *service) awaitCall(t *testing.T) {
+	t.Helper()
+	require.Eventually(t, "the call", func() bool { return s.calls.Load() > 0 })
 }
 
 // result waits for the end of the run. If callCanSucceed, the troubled event's call must have succeeded.

@@ -110,6 +110,7 @@ func TestAHungHandlerOnWatermillSQLIsPoisonedOnce(t *testing.T) {
 	// On PostgreSQL, the transactions of other tests would delay the subscriber.
 	db, topics := testdb.OpenWithEffects(t, testdb.PQ), wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB)
 	db.SetDuration(t, "Grace", time.Second)
+	db.SetDuration(t, "Overtime", time.Second)
 
 	deadline, schema := 2*time.Second, wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
 

@@ -287,6 +287,8 @@ func TestALoopThatGivesUpAtWatermillSQLsDeadlineLosesNoEvent(t *testing.T) {
 	t.Parallel()
 
 	forEachLoop(t, []loopWay{plainLoop, ownLoop, routedLoop}, func(t *testing.T, db *testdb.DB, way loopWay) {
+		db.SetDuration(t, "Overtime", 3*time.Second)
+
 		// On PostgreSQL, the transactions of other tests would delay the subscriber.
 		topics := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB)
 		deadline, schema := 2*time.Second, wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
@@ -318,6 +320,7 @@ func TestTheLastDeliveryOfNATSReachesALoopsBody(t *testing.T) {
 
 	forEachLoop(t, []loopWay{plainLoop, routedLoop}, func(t *testing.T, db *testdb.DB, way loopWay) {
 		db.SetDuration(t, "Grace", 500*time.Millisecond)
+		db.SetDuration(t, "Overtime", 500*time.Millisecond)
 
 		topic, _ := newNATSTopic(t, "order")
 		l := newLooping(t, db, way)

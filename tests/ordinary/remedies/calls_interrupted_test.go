@@ -113,8 +113,7 @@ func succeedAfterACancellation(t *testing.T, s *shop) string {
 		return nil
 	}
 
-	s.pool.SetDuration(t, "Grace", time.Millisecond)
-	s.open()
+	s.openImpatiently()
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
 		ctx := msg.Context()
 		err := call(ctx)

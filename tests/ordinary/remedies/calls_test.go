@@ -245,8 +245,7 @@ func mailInAShutdown(t *testing.T, s *shop) string {
 	subscription, shutDown := context.WithCancel(t.Context())
 	defer shutDown()
 
-	s.pool.SetDuration(t, "Grace", time.Millisecond)
-	s.open()
+	s.openImpatiently()
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
 		_, err := inbox.Once(msg.Context(), "mail", func(ctx context.Context) ([]byte, error) {
 			if mail.send(s.idempotencyKey(msg)) == 1 {

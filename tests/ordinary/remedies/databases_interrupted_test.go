@@ -89,7 +89,7 @@ func loseAConnection(s *shop, lose func(ctx context.Context, cancelDelivery func
 	delivery, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
 
-	s.open()
+	s.openImpatiently()
 	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.ib.Middleware}
 	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
 		lose(msg.Context(), cancel)

@@ -90,6 +90,14 @@ func (s *shop) openOrdinary(opts ...inbox.Option) {
 	s.open(opts...)
 }
 
+// openImpatiently is open for a service whose handlers' contexts end soon after their messages are cancelled.
+func (s *shop) openImpatiently() {
+	s.t.Helper()
+	s.pool.SetDuration(s.t, "Grace", time.Millisecond)
+	s.pool.SetDuration(s.t, "Overtime", time.Millisecond)
+	s.openWithoutTxTimeout()
+}
+
 // openWithoutTxTimeout is open for a service that keeps the deadlock watch.
 func (s *shop) openWithoutTxTimeout(opts ...inbox.Option) {
 	s.t.Helper()

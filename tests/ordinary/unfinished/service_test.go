@@ -32,6 +32,7 @@ type mode struct {
 
 	isPlain    bool // there is no inbox
 	isBare     bool // the router has no PoisonQueue, Retry or Timeout
+	hasPlugin  bool
 	isCQRS     bool
 	batches    bool
 	addHandler bool
@@ -40,16 +41,20 @@ type mode struct {
 }
 
 var (
-	readme = mode{name: "README"}
-	modes  = []mode{
+	readme     = mode{name: "README"}
+	withPlugin = mode{name: "README with the plugin", hasPlugin: true}
+	addHandler = mode{name: "AddHandler", addHandler: true}
+	subscriber = mode{name: "Subscriber", stores: true}
+	modes      = []mode{
 		readme,
 		{name: "Middleware alone", isBare: true},
 		{name: "batches", batches: true},
 		{name: "CQRS", isCQRS: true},
-		{name: "AddHandler", addHandler: true},
+		addHandler,
 		{name: "cqrsinbox", addHandler: true, isCQRS: true},
-		{name: "Subscriber", stores: true},
+		subscriber,
 		{name: "Subscriber with InTx", stores: true, usesInTx: true},
+		withPlugin,
 	}
 )
 
@@ -83,6 +88,9 @@ type service struct {
 	handler func(s *service, call int, msg *message.Message) ([]*message.Message, error)
 	first   []message.HandlerMiddleware // in front of all other middlewares
 	timeout time.Duration
+	pause   time.Duration // after each delivery
+	options []inbox.Option
+	storing []inbox.SubscriberOption // of AddHandler
 
 	log    fixture.Log
 	repo   *sql.DB
@@ -109,7 +117,7 @@ type view struct {
 }
 
 func newService(t *testing.T, db *testdb.DB, m mode) *service {
-	return &service{mode: m, t: t, db: db, id: watermill.NewUUID(), timeout: timeout, log: fixture.NewLog(), onReturn: func() {}}
+	return &service{mode: m, t: t, db: db, id: watermill.NewUUID(), timeout: timeout, pause: 2 * timeout, log: fixture.NewLog(), onReturn: func() {}}
 }
 
 // openDatabase must be called inside the bubble.
@@ -141,9 +149,18 @@ func (s *service) Publish(topic string, _ ...*message.Message) error {
 func (*service) Close() error { return nil }
 
 func (s *service) start() {
-	opts := []inbox.Option{inbox.WithLogger(s.log)}
+	opts := append([]inbox.Option{inbox.WithLogger(s.log)}, s.options...)
 	if s.batches {
 		opts = append(opts, inbox.WithBatching(8))
+	}
+
+	// The plugin's background work must not meet the handler, because its wait for a mutex would stop the fake clock.
+	if s.hasPlugin {
+		for _, name := range []string{"Heartbeat", "UpkeepLease", "Resend", "Settle"} {
+			s.db.SetDuration(s.t, name, 1000*time.Hour)
+		}
+
+		defer synctest.Wait()
 	}
 
 	ib := s.db.NewUnmigrated(s.t, opts...)
@@ -154,6 +171,10 @@ func (s *service) start() {
 	router.AddMiddleware(s.first...)
 	router.AddMiddleware(s.middlewares(ib)...)
 	require.OK(s.t, s.register(ib, router))
+
+	if s.hasPlugin {
+		router.AddPlugin(ib.Plugin)
+	}
 
 	// Router.Close waits for handlers under a mutex, which would stop the fake clock. So a shutdown first ends the
 	// subscription, while an idle handler keeps the router open.
@@ -210,7 +231,7 @@ func (s *service) middlewares(ib *inbox.Inbox) []message.HandlerMiddleware {
 }
 
 func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) {
-	var subscriber message.Subscriber = s.broker
+	var sub message.Subscriber = s.broker
 
 	backoff := inbox.WithBackoff(time.Millisecond, time.Millisecond)
 
@@ -218,11 +239,11 @@ func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) 
 	case s.isCQRS:
 		return s.registerProcessor(ib, router, backoff)
 	case s.addHandler:
-		_, err = ib.AddHandler(router, "billing", "orders", subscriber, "invoices", s, s.handle, backoff)
+		_, err = ib.AddHandler(router, "billing", "orders", sub, "invoices", s, s.handle, append(s.storing, backoff)...)
 
 		return err
 	case s.stores:
-		subscriber, err = ib.Subscriber("billing", subscriber, backoff, inbox.WithLease(time.Hour))
+		sub, err = ib.Subscriber("billing", sub, backoff, inbox.WithLease(time.Hour))
 	}
 
 	publishTopic := "invoices"
@@ -230,7 +251,7 @@ func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) 
 		publishTopic = ""
 	}
 
-	router.AddHandler("billing", "orders", subscriber, publishTopic, s, s.handle)
+	router.AddHandler("billing", "orders", sub, publishTopic, s, s.handle)
 
 	return err
 }
@@ -390,7 +411,7 @@ func (s *service) deliver(at moment) (acked bool) {
 		s.start()
 	}
 
-	<-time.After(2 * timeout) // on the fake clock
+	<-time.After(s.pause) // on the fake clock
 	synctest.Wait()
 
 	return acked

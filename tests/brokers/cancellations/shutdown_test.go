@@ -1,0 +1,137 @@
+package cancellations_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/nats-io/nats.go"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+func TestACallInAShutdown(t *testing.T) {
+	t.Parallel()
+
+	for broker, fill := range map[string]func(t *testing.T, s *service) (subscribe func() message.Subscriber){
+		"rabbitmq": fillQueue,
+		"mariadb":  fillTable,
+		"kafka":    fillKafkaTopic,
+		"redis":    fillRedisStream,
+		"nats":     func(t *testing.T, s *service) func() message.Subscriber { return fillStream(t, s, nats.ManualAck()) },
+	} {
+		if !servers.Included(t, broker, "postgres") {
+			continue
+		}
+
+		forEachMode(t, broker, func(t *testing.T, s *service) {
+			s.db.SetDuration(t, "Overtime", time.Hour)
+			s.db.SetDuration(t, "CloseGrace", time.Second)
+			s.call, s.isLate = hangOnce, true
+
+			subscribe := fill(t, s)
+			stop := s.start(t, subscribe())
+			s.awaitCall(t)
+			stop()
+
+			s.start(t, subscribe())
+			require.Equal(t, "the result", s.result(t, true), right)
+		})
+	}
+}
+
+// Without ManualAck, nats.go acks the message at its deadline. The wrapper hides that from the refusal at the start.
+func TestAFinishedHandlerCommitsIfNoRedeliveryIsCertain(t *testing.T) {
+	t.Parallel()
+
+	for name, subscribe := range map[string]func(t *testing.T, s *service) message.Subscriber{
+		"a wrapped subscriber that acks by itself": func(t *testing.T, s *service) message.Subscriber {
+			return struct{ message.Subscriber }{fillStream(t, s)()}
+		},
+		"the last delivery of MaxDeliver": func(t *testing.T, s *service) message.Subscriber {
+			return fillStream(t, s, nats.ManualAck(), nats.MaxDeliver(1))()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newService(t, wiring{policy: returnsNone})
+			s.call = func(ctx context.Context, _ int32) error {
+				<-ctx.Done()
+				<-time.After(lateness)
+
+				return nil
+			}
+
+			s.start(t, subscribe(t, s))
+			require.Eventually(t, "the event's effect", func() bool { return s.db.Effects(t)[troubled] == 1 })
+			require.Equal(t, "calls", s.calls.Load(), 1)
+		})
+	}
+}
+
+func fillKafkaTopic(t *testing.T, s *service) (subscribe func() message.Subscriber) {
+	brokers := []string{servers.Addr(t, "kafka")}
+
+	pub, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: brokers}, watermill.NopLogger{})
+	running.CloseLater(t, pub, err)
+	s.publishEvents(t, pub)
+
+	return func() message.Subscriber {
+		client := wmkafka.DefaultSaramaSubscriberConfig()
+		client.Consumer.Offsets.Initial = sarama.OffsetOldest
+
+		sub, err := wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
+			Brokers: brokers, ConsumerGroup: s.topic, OverwriteSaramaConfig: client,
+		}, watermill.NopLogger{})
+		running.CloseLater(t, sub, err)
+
+		return sub
+	}
+}
+
+func fillRedisStream(t *testing.T, s *service) (subscribe func() message.Subscriber) {
+	connect := func() *redis.Client { return redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")}) }
+
+	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: connect()}, nil)
+	running.CloseLater(t, pub, err)
+	s.publishEvents(t, pub)
+
+	return func() message.Subscriber {
+		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
+			Client: connect(), ConsumerGroup: "reminders", ClaimInterval: time.Second, MaxIdleTime: time.Second,
+		}, nil)
+		running.CloseLater(t, sub, err)
+
+		return sub
+	}
+}
+
+func TestASubscriberThatCanSkipMessagesAtARestartPromisesNoRedelivery(t *testing.T) {
+	t.Parallel()
+
+	brokers, oldest := []string{servers.Addr(t, "kafka")}, wmkafka.DefaultSaramaSubscriberConfig()
+	oldest.Consumer.Offsets.Initial = sarama.OffsetOldest
+
+	for name, config := range map[string]wmkafka.SubscriberConfig{
+		"Kafka without a group":        {Brokers: brokers, OverwriteSaramaConfig: oldest},
+		"Kafka from the newest offset": {Brokers: brokers, ConsumerGroup: "reminders"},
+	} {
+		sub, err := wmkafka.NewSubscriber(config, nil)
+		running.CloseLater(t, sub, err)
+		require.Equal(t, name, inspect.Redelivers(sub), false)
+	}
+
+	sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{Client: redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")})}, nil)
+	running.CloseLater(t, sub, err)
+	require.Equal(t, "Redis without a group", inspect.Redelivers(sub), false)
+}
