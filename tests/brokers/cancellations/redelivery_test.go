@@ -185,8 +185,8 @@ func TestACallAtTheAckDeadlineOfWatermillSQL(t *testing.T) {
 	requireRightAfter(t, ackDeadline, func(t *testing.T, s *service) { s.start(t, fillTable(t, s)()) })
 }
 
-// fillTable is fillStream for watermill-sql. It uses MariaDB, because on PostgreSQL the transactions of other tests would
-// delay the subscriber.
+// fillTable is fillStream for watermill-sql. It uses MariaDB, because on PostgreSQL the transactions of other tests
+// would delay the subscriber.
 func fillTable(t *testing.T, s *service) (subscribe func() message.Subscriber) {
 	topics, schema := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB), wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
 

@@ -1,5 +1,5 @@
-// Package habits_test tests the habits of handlers that were written for a pool and a plain router: they ack, drop their context,
-// ignore errors, and use other transactions. Each gets the right result, or a refusal with nothing lost.
+// Package habits_test tests the habits of handlers that were written for a pool and a plain router: they ack, drop
+// their context, ignore errors, and use other transactions. Each gets the right result, or a refusal with nothing lost.
 package habits_test
 
 import (

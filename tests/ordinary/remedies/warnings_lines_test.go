@@ -112,7 +112,8 @@ func TestTheLineOfAFailureAfterAnAck(t *testing.T) {
 	}})
 }
 
-// ackDeliveredAndFail returns a handler that acks the delivered message instead of its parameter, as a closure in a loop can.
+// ackDeliveredAndFail returns a handler that acks the delivered message instead of its parameter, as a closure in a
+// loop can.
 func (s *shop) ackDeliveredAndFail() message.NoPublishHandlerFunc {
 	var delivered atomic.Pointer[message.Message]
 

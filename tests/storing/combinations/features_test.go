@@ -137,8 +137,8 @@ var (
 	heartbeat = &feature{name: "heartbeat"}
 	// droppedContext writes and publishes without the context. The model ignores this feature, so it must change no result.
 	droppedContext = &feature{name: "WithAutoJoin", option: inbox.WithAutoJoin(), fits: func(w wiring) bool { return !w.has(boundSession) }}
-	// ownAck makes the handler ack first. The model ignores this feature. Without a subscriber of the inbox, a failure before the write
-	// would be a drop on purpose, so that handler does not ack.
+	// ownAck makes the handler ack first. The model ignores this feature. Without a subscriber of the inbox, a failure
+	// before the write would be a drop on purpose, so that handler does not ack.
 	ownAck = &feature{name: "own ack", fits: func(w wiring) bool {
 		return (w.wrapsHandler() || w.has(plugin)) && (w.mode != ordinary || !w.has(batchHandler))
 	}}
