@@ -55,14 +55,9 @@ func (sp *savepoint) findNamed(name string) int {
 	return -1
 }
 
-// noteForeignWrite records a write from outside the savepoint's scope. The named savepoints ignore a query: most
-// functions only read, and released programs call them there.
-func (sp *savepoint) noteForeignWrite(isQuery bool) {
+// noteForeignWrite records a write from outside the savepoint's scope.
+func (sp *savepoint) noteForeignWrite() {
 	sp.foreignWrites = true
-
-	if isQuery {
-		return
-	}
 
 	for i := range sp.named {
 		sp.named[i].foreignWrites = true

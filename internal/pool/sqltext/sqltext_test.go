@@ -20,11 +20,12 @@ func TestIsPlainRead(t *testing.T) {
 		"WITH a AS (SELECT 1) SELECT date_trunc('day', now())":  true,
 		"SELECT 'insert into; f(', $1, $x$ delete $x$ FROM t":   true,
 		"SELECT a FROM t FOR NO KEY UPDATE":                     true,
-		"SHOW TABLES":                                           true,
-		`SELECT 'a\', charge(1), 'b'`:                           false,
-		"SELECT 1 /*! , charge(1) */":                           false,
-		"SELECT 'unclosed":                                      false,
-		"":                                                      false,
+		"SELECT array_length(a, 1), ltrim(b), ts_rank(c, $1)":   true,
+		"SHOW TABLES":                 true,
+		`SELECT 'a\', charge(1), 'b'`: false,
+		"SELECT 1 /*! , charge(1) */": false,
+		"SELECT 'unclosed":            false,
+		"":                            false,
 	} {
 		if got := IsPlainRead(query); got != want {
 			t.Errorf("IsPlainRead(%q) = %t", query, got)
