@@ -13,11 +13,23 @@ import (
 
 // A handler can commit the transaction by itself, for example through a stored procedure or DDL on MySQL. That commits
 // the claim with a part of the handler's work. If the handler then fails, the next delivery would pass for a duplicate,
-// and repeating the handler would repeat the committed part. Only a person can decide, so the event becomes a dead
-// letter.
+// so the claim is undone. The event then comes again and repeats the committed part, as it would without the inbox.
+// A subscriber of the inbox makes it a dead letter instead, so that a person can decide.
 
-// rejectPartialCommit is called after a failed transaction. It reports whether a handler has committed a part of its
-// work, and its event will therefore become a dead letter.
+// noteIgnoredFailure is called after a failed transaction that may have committed. A handler that has returned nil
+// although its session had failed is as unfinished as a handler that has returned the error.
+func (t *Transaction) noteIgnoredFailure() {
+	m := t.first
+	if t.Store.Batch || !m.HasSucceeded() || m.Check() == nil {
+		return
+	}
+
+	m.succeeded.Store(false)
+	t.unfinished = m
+}
+
+// rejectPartialCommit is called after a failed transaction. If a handler has committed a part of its work, it undoes
+// the claim. It reports whether the event will become a dead letter.
 func (t *Transaction) rejectPartialCommit(cause error) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
 	defer cancel()
@@ -25,13 +37,11 @@ func (t *Transaction) rejectPartialCommit(cause error) bool {
 	db := t.p.DB
 	c := t.unfinished.Call
 	committed := false
-	// Only a subscriber of the inbox can store a dead letter. The committed claim must be undone first, which needs the
-	// stamp that identifies this transaction's claims.
-	canKeepAsDeadLetter := c.IsDispatched() && t.Store.Stamp != ""
+	canUnclaim := t.Store.Stamp != "" // only the stamp identifies this transaction's claims
 
 	err := db.Within(ctx, store.Limits{ShardKey: c.Event.ShardKey}, func(tx *store.Tx) (err error) {
 		committed, err = db.Engine.(store.CommitDetector).IsClaimedBy(ctx, tx, t.Store.Stamp, c.Event.Key)
-		if !committed || !canKeepAsDeadLetter {
+		if !committed || !canUnclaim {
 			return err
 		}
 
@@ -41,9 +51,11 @@ func (t *Transaction) rejectPartialCommit(cause error) bool {
 	switch {
 	case !committed:
 		return false
-	case !canKeepAsDeadLetter || err != nil:
+	case !canUnclaim || err != nil:
 		advice.LostAfterCommit.Log(db.Settings.Logger, errors.Join(cause, err), c.Event.LogFields())
 
+		return false
+	case !c.IsDispatched():
 		return false
 	}
 
