@@ -62,7 +62,9 @@ var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	level, isKnownLevel := isolationLevels[pgx.TxIsoLevel(strings.ToLower(string(opts.IsoLevel)))]
 
-	t, err := p.begin(ctx, level, func(t *poolTx) error { return p.beginReal(ctx, t, opts) })
+	beginReal := func(t *poolTx) error { return p.beginReal(ctx, t, opts) }
+
+	t, err := bridge.Reroute(func() (*poolTx, error) { return p.begin(ctx, level, beginReal) })
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 
 	for {
 		if !sc.handler.Open() {
-			return ErrEnded
+			return sc.lateError()
 		}
 
 		// An open query may have a savepoint of its own. Buffering the result ends that savepoint.
@@ -60,6 +60,15 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			blocker.shared = true
 		}
 	}
+}
+
+// lateError returns the error for a call after the handler's return.
+func (sc *Scope) lateError() error {
+	if sc.savepoint == nil {
+		return errMissed
+	}
+
+	return ErrEnded
 }
 
 // checkUsable returns an error if the session has failed, or if ctx or the scope's savepoint has ended.
