@@ -58,4 +58,9 @@ var (
 		"Inbox cannot call the pgx pool's hook for a handler's statements, because it fails in a transaction",
 		"move the hook's check for an idle connection or its DISCARD ALL to AfterRelease",
 		"that the handler's statements run without the hook, perhaps as another tenant")
+	EarlyUnlock = refusal("early-unlock",
+		"Inbox cannot keep a lock that a handler releases until the writes under it are committed",
+		"release it by itself with SELECT RELEASE_LOCK(?), which does not help on Vitess, "+
+			"or replace it with an update that changes a row",
+		"that every session lock ends at its release, so that its next holder can overwrite the handler's writes")
 )

@@ -68,3 +68,19 @@ func (tx *Tx) restoreSession(ended bool) bool {
 
 	return true
 }
+
+// LockKeeper is a dialect with session locks, such as pg_advisory_lock and GET_LOCK.
+type LockKeeper interface {
+	// KeepLocks makes the locks that a handler is about to release last until the transaction has ended. It returns
+	// false, and changes nothing, if that is impossible.
+	KeepLocks(ctx context.Context, tx *Tx, release LockRelease) (kept bool, err error)
+}
+
+// LockRelease is a handler's statement that releases session locks.
+type LockRelease struct {
+	Statement string
+	Args      []any // nil for a statement of pgx
+
+	// MayBeUndone says that the statement runs in a savepoint whose rollback would keep writes under these locks.
+	MayBeUndone bool
+}

@@ -52,7 +52,7 @@ var patterns = []pattern{
 	{name: "a caught error under a session lock", engines: testdb.Servers, handle: failUnderSessionLock, result: movements, want: events},
 	{
 		name: "a write under a session lock", engines: testdb.Servers, handle: incrementUnderSessionLock, result: balance, want: 100 + events,
-		warning: "release a lock before", serializesWithCheck: true,
+		serializesWithCheck: true,
 	},
 	{name: "a staging table that is emptied", engines: postgres, handle: stageTwice("DELETE ROWS"), result: movements, want: 2 * events},
 	{name: "a staging table that is dropped", engines: postgres, handle: stageTwice("DROP"), result: movements, want: 2 * events},

@@ -45,7 +45,7 @@ func newFixture(t *testing.T, engine store.Engine) *fixture {
 func (f *fixture) exec(sc *Scope, query string) error {
 	parsed := sqltext.Parse(query)
 
-	return sc.Exec(f.t.Context(), &parsed, func() error {
+	return sc.Exec(f.t.Context(), &parsed, nil, func() error {
 		_, err := sc.Tx().SQL.ExecContext(f.t.Context(), query)
 
 		return err
@@ -163,7 +163,7 @@ func TestInterruptedStatementFailsTheSession(t *testing.T) {
 	f := newFixture(t, fakedb.Engine{})
 	ctx, cancel := context.WithCancel(t.Context())
 
-	f.is(f.scope.Exec(ctx, &sqltext.Statement{}, func() error {
+	f.is(f.scope.Exec(ctx, &sqltext.Statement{}, nil, func() error {
 		cancel()
 
 		return errors.New("connection closed")
@@ -177,12 +177,12 @@ func TestLeftoversCloseTheConnection(t *testing.T) {
 	const lock, unlock, set = "SELECT pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)", "SET a = 1"
 
 	for name, c := range map[string]struct {
-		statements              []string
-		commits, closes, warned bool
+		statements      []string
+		commits, closes bool
 	}{
 		"held lock":            {statements: []string{lock}, commits: true, closes: true},
 		"released lock":        {statements: []string{lock, selectOne, unlock}, commits: true},
-		"write under a lock":   {statements: []string{lock, insert, unlock}, commits: true, warned: true},
+		"write under a lock":   {statements: []string{lock, insert, unlock}, commits: true},
 		"failed lock":          {statements: []string{lock + ", violation"}, closes: true},
 		"setting and commit":   {statements: []string{set}, commits: true},
 		"setting and rollback": {statements: []string{set}, closes: true},
@@ -201,9 +201,8 @@ func TestLeftoversCloseTheConnection(t *testing.T) {
 
 			f.scope.Tx().End(nil)
 
-			closed, warned := f.Pool.Stats().OpenConnections == 0, f.handler.UnlockedEarly.Load()
-			if closed != c.closes || warned != c.warned {
-				t.Errorf("closed: %t, warned of an early unlock: %t", closed, warned)
+			if closed := f.Pool.Stats().OpenConnections == 0; closed != c.closes {
+				t.Errorf("closed: %t", closed)
 			}
 		})
 	}

@@ -167,7 +167,7 @@ func TestSettleJudgesAnExposureDuringAStatement(t *testing.T) {
 	t.Parallel()
 
 	f, query := newFixtureAt(t, sql.LevelRepeatableRead), sqltext.Parse(readA)
-	f.ok(f.scope.Exec(t.Context(), &query, f.session.Expose))
+	f.ok(f.scope.Exec(t.Context(), &query, nil, f.session.Expose))
 
 	if f.session.Settle(); f.session.NeededIsolation() != sql.LevelSerializable {
 		t.Errorf("the session's failure is %v", f.session.Check())

@@ -190,7 +190,7 @@ func TestWhatTheInboxCallsDoesNotJoin(t *testing.T) {
 		s.Log.RequireWarnings(t)
 	})
 
-	testdb.ForEach(t, testdb.Postgres, "a logger, even inside a statement", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "a logger, even inside a statement", func(t *testing.T, db *testdb.DB) {
 		log := &auditLog{audit: func(string) {}}
 		s := newService(t, db, inbox.WithLogger(log))
 		log.audit = func(level string) { _ = s.writeAndSend(level) }
@@ -200,9 +200,9 @@ func TestWhatTheInboxCallsDoesNotJoin(t *testing.T) {
 
 		s.fail(t, func(ctx context.Context) error { // logs early-unlock
 			return errors.Join(
-				errorOf(s.joined.ExecContext(ctx, "SELECT pg_advisory_lock(hashtext($1))", s.Schema)),
-				errorOf(s.joined.ExecContext(ctx, s.InsertEffect(), "under the lock")),
-				errorOf(s.joined.ExecContext(ctx, "SELECT pg_advisory_unlock(hashtext($1))", s.Schema)),
+				errorOf(s.joined.ExecContext(ctx, "SELECT GET_LOCK(?, 60)", s.Schema)),
+				errorOf(s.joined.ExecContext(ctx, "SELECT reverse('may write')")),
+				errorOf(s.joined.ExecContext(ctx, "SELECT RELEASE_ALL_LOCKS()")),
 			)
 		})
 		s.requireOnly(t, "Info", "Error")
