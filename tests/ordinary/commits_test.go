@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"strconv"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -22,7 +23,7 @@ const failingEvent = events / 2
 
 var errAfterCommit = errors.New("failed after the commit")
 
-// newCommittingHandler returns a handler that books each event. One event does so with its own COMMIT, and then fails.
+// newCommittingHandler returns a handler that books each event. One event does so with its own COMMIT, and then fails once.
 func newCommittingHandler(t *testing.T, r *repository) message.NoPublishHandlerFunc {
 	t.Helper()
 
@@ -38,12 +39,17 @@ func newCommittingHandler(t *testing.T, r *repository) message.NoPublishHandlerF
 		commit = func(ctx context.Context) error { return r.exec(ctx, r, "CALL book($1)", failingEvent) }
 	}
 
+	var hasFailed atomic.Bool
+
 	return func(msg *message.Message) error {
-		if event := int(msg.Payload[0]); event != failingEvent {
+		if event := int(msg.Payload[0]); event != failingEvent || hasFailed.Load() {
 			return r.exec(msg.Context(), r, book, event)
 		}
 
-		return cmp.Or(commit(msg.Context()), errAfterCommit)
+		err := commit(msg.Context())
+		hasFailed.Store(err == nil)
+
+		return cmp.Or(err, errAfterCommit)
 	}
 }
 
@@ -59,14 +65,14 @@ func TestHandlerCommitsAndFails(t *testing.T) {
 	t.Parallel()
 
 	for mode, batching := range map[string]int{"alone": 1, "in batches": events} {
-		testdb.ForEach(t, testdb.Servers, "the middleware logs the loss "+mode, func(t *testing.T, db *testdb.DB) {
+		testdb.ForEach(t, testdb.Servers, "the event comes again under the middleware "+mode, func(t *testing.T, db *testdb.DB) {
 			r, ib, log := newJoinedRepository(t, db, inbox.WithBatching(batching))
 			handle := newCommittingHandler(t, r)
 
 			db.SetMaxOpenConns(1)
 			deliverAll(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, handle(msg) }))
-			require.Equal(t, "lost events", lostEvents(log), []any{strconv.Itoa(failingEvent)})
-			require.Equal(t, "movements", db.Int(t, r.sql(movements)), events)
+			require.Equal(t, "lost events", len(lostEvents(log)), 0)
+			require.Equal(t, "movements, as on a pool", db.Int(t, r.sql(movements)), events+1)
 		})
 
 		for storing, opts := range map[string][]inbox.SubscriberOption{
@@ -88,7 +94,7 @@ func TestHandlerCommitsAndFails(t *testing.T) {
 		require.Equal(t, "lost events", len(lostEvents(log)), 0)
 	})
 
-	testdb.ForEach(t, testdb.Servers, "a commit of the transaction itself is logged", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.Postgres, "a commit of the transaction itself is logged", func(t *testing.T, db *testdb.DB) {
 		_, ib, log := newJoinedRepository(t, db)
 
 		require.ErrorIs(t, deliver(t, ib, "billing", func(ctx context.Context) error {

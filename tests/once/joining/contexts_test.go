@@ -22,7 +22,7 @@ import (
 func TestContexts(t *testing.T) {
 	t.Parallel()
 
-	everywhere(t, "after the transaction only WithoutTx and AfterCommit write", func(t *testing.T, s *service) {
+	everywhere(t, "after a rollback only WithoutTx writes, and after a commit also AfterCommit", func(t *testing.T, s *service) {
 		for _, outcome := range []error{errFailed, nil} {
 			var stale context.Context
 
@@ -32,22 +32,26 @@ func TestContexts(t *testing.T) {
 
 				return outcome
 			})))
-			require.ErrorIs(t, s.write(stale, "late"), sql.ErrTxDone)
-			require.ErrorNames(t, s.read(stale), "has ended", "AfterCommit")
-			require.ErrorIs(t, s.transact(stale, func(*sql.Tx) error { return nil }), sql.ErrTxDone)
+
+			if outcome != nil {
+				require.ErrorIs(t, s.write(stale, "late"), sql.ErrTxDone)
+				require.ErrorNames(t, s.read(stale), "has ended", "AfterCommit")
+				require.ErrorIs(t, s.transact(stale, func(*sql.Tx) error { return nil }), sql.ErrTxDone)
+			}
+
 			require.OK(t, s.write(inbox.WithoutTx(stale), fmt.Sprint("detached ", outcome == nil)))
 		}
 
 		s.RequireOnce(t, "after commit", "detached false", "detached true")
 	})
 
-	everywhere(t, "a goroutine that outlives its handler keeps exactly the writes that succeeded", func(t *testing.T, s *service) {
+	everywhere(t, "an abandoned goroutine keeps exactly the writes that succeeded", func(t *testing.T, s *service) {
 		written := make(chan int, 1)
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			go func() {
 				n := 0
-				for s.write(context.WithoutCancel(ctx), "racing") == nil {
+				for s.write(ctx, "racing") == nil {
 					n++
 				}
 
@@ -98,7 +102,7 @@ func TestContexts(t *testing.T) {
 		s.RequireOnce(t)
 	})
 
-	on(t, testdb.Servers, "Once works between rows, and a write inside it is reported", func(t *testing.T, s *service) {
+	on(t, testdb.Servers, "Once works between rows, also with a write inside it", func(t *testing.T, s *service) {
 		s.SetMaxOpenConns(2)
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			return s.eachRow(ctx, abc, func(step string) error {
@@ -108,7 +112,7 @@ func TestContexts(t *testing.T) {
 			})
 		}))
 		s.RequireOnce(t, "a", "b", "c")
-		s.requireWarnings(t, "inside inbox.Once", 1)
+		s.requireWarnings(t, "inside inbox.Once", 0)
 	})
 
 	everywhere(t, "a function of Batch joins", func(t *testing.T, s *service) {

@@ -62,7 +62,7 @@ var pgxEffects = []string{"exec", "row", "batch", "callback", "copy", "committed
 func TestPgxPool(t *testing.T) {
 	t.Parallel()
 
-	withPgxPool(t, "joins under a handler, and fails after it", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
+	withPgxPool(t, "joins under a handler, and is the pool after its commit", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
 		var stale context.Context
 
 		s.requireAtomic(t, func(ctx context.Context) error {
@@ -70,7 +70,8 @@ func TestPgxPool(t *testing.T) {
 
 			return useAllOfPgx(ctx, s, pool)
 		}, pgxEffects...)
-		require.ErrorNames(t, useAllOfPgx(stale, s, pool), "has ended")
+		s.Exec(t, "DELETE FROM "+s.Table("effects"))
+		require.OK(t, useAllOfPgx(stale, s, pool))
 		s.RequireOnce(t, pgxEffects...)
 	})
 

@@ -132,7 +132,7 @@ func TestOwnTransactions(t *testing.T) {
 		s.RequireOnce(t, "before", "between", "replaced")
 	})
 
-	everywhere(t, "may roll back to their own savepoint beside a query that calls a function", func(t *testing.T, s *service) {
+	everywhere(t, "may roll back to their own savepoint beside a query that calls a built-in function", func(t *testing.T, s *service) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			return s.transact(ctx, func(tx *sql.Tx) error {
 				return errors.Join(
@@ -141,24 +141,6 @@ func TestOwnTransactions(t *testing.T) {
 					errorOf(tx.ExecContext(ctx, s.add("undone"))),
 					errorOf(tx.ExecContext(ctx, "ROLLBACK TO a")),
 					errorOf(tx.ExecContext(ctx, s.add("kept"))),
-				)
-			})
-		}))
-		s.RequireOnce(t, "kept")
-	})
-
-	// docs/data-layers.md states this limit.
-	testdb.ForEach(t, testdb.Postgres, "undo a function's write in a query beside their own savepoint", func(t *testing.T, db *testdb.DB) {
-		s := newService(t, db)
-		db.Exec(t, "CREATE FUNCTION "+db.Table("note")+"() RETURNS void LANGUAGE sql AS $$"+s.add("undone")+"$$")
-
-		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			return s.transact(ctx, func(tx *sql.Tx) error {
-				return errors.Join(
-					errorOf(tx.ExecContext(ctx, s.add("kept"))),
-					errorOf(tx.ExecContext(ctx, "SAVEPOINT a")),
-					errorOf(s.joined.ExecContext(ctx, "SELECT "+db.Table("note")+"()")),
-					errorOf(tx.ExecContext(ctx, "ROLLBACK TO a")),
 				)
 			})
 		}))

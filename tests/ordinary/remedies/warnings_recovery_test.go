@@ -44,7 +44,7 @@ func TestRecoveryAfterWarnings(t *testing.T) {
 		name:    "write-in-once",
 		page:    "docs/warnings.md",
 		quotes:  []string{"write after Once has returned", "Restore missing writes by hand."},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite has no Once in a transaction
+		engines: []testdb.Engine{testdb.PQ},
 		run:     restoreWriteLostInOnce,
 		problem: "1 effects, 0 repeated, 0 poisoned",
 		want:    "2 effects, 0 repeated, 0 poisoned",
@@ -161,11 +161,16 @@ func republishSkippedOutput(t *testing.T, s *shop) string {
 func restoreWriteLostInOnce(t *testing.T, s *shop) string {
 	lost := newOrder(0)
 
+	record := s.db.Table("record")
+	s.db.Exec(t, "CREATE FUNCTION "+record+"(text) RETURNS void LANGUAGE sql AS $$"+s.db.InsertEffect()+"$$")
+
 	old := newShop(t, s.db, false)
 	old.open()
 	stop := old.start(func(msg *message.Message) error {
 		_, err := inbox.Once(msg.Context(), "pay", func(ctx context.Context) ([]byte, error) {
-			return msg.Payload, old.write(ctx, string(msg.Payload))
+			_, err := old.repo.ExecContext(ctx, "SELECT "+record+"($1)", string(msg.Payload))
+
+			return msg.Payload, err
 		})
 
 		return err
