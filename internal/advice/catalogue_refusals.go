@@ -60,7 +60,7 @@ var (
 		"that the handler's statements run without the hook, perhaps as another tenant")
 	EarlyUnlock = refusal("early-unlock",
 		"Inbox cannot keep a lock that a handler releases until the writes under it are committed",
-		"release it by itself with SELECT RELEASE_LOCK(?), which does not help on Vitess, "+
+		"give RELEASE_LOCK(name) a statement of its own, which does not help on Vitess, "+
 			"or replace it with an update that changes a row",
 		"that every session lock ends at its release, so that its next holder can overwrite the handler's writes")
 )

@@ -163,7 +163,7 @@ func TestASessionLock(t *testing.T) {
 			})
 		}
 
-		require.ErrorNames(t, write("SELECT RELEASE_ALL_LOCKS()"), "SELECT RELEASE_LOCK(?)", `WithoutWarnings("early-unlock")`)
+		require.ErrorNames(t, write("SELECT RELEASE_ALL_LOCKS()"), "RELEASE_LOCK(name)", `WithoutWarnings("early-unlock")`)
 		s.RequireOnce(t)
 
 		require.OK(t, write("SELECT RELEASE_LOCK(?)", l.key))
