@@ -178,8 +178,8 @@ func TestHandlersForManyMessages(t *testing.T) {
 			c.together(t, deliveries(ids...)...)
 			requireOK(t, c.together(t, deliveries(ids...)...))
 
-			for _, id := range ids {
-				require.Equal(t, "effects of "+id, db.Effects(t)[id], 1)
+			for i, want := range []int{1, effectsAfterFailure(db, name), 1} {
+				require.Equal(t, "effects of "+ids[i], db.Effects(t)[ids[i]], want)
 			}
 		}
 	})

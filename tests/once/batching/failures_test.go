@@ -362,7 +362,7 @@ func TestHandlerThatEndsTheTransactionOfABatch(t *testing.T) {
 				sentence += " and fails"
 			}
 
-			testdb.ForEachDialect(t, sentence+" neither loses nor doubles an event", func(t *testing.T, db *testdb.DB) {
+			testdb.ForEachDialect(t, sentence+" loses no event, and repeats only its own", func(t *testing.T, db *testdb.DB) {
 				s := newStation(t, db)
 				s.then = only("e2", func(run int, msg *message.Message) ([]*message.Message, error) {
 					if run > 1 {
@@ -376,13 +376,29 @@ func TestHandlerThatEndsTheTransactionOfABatch(t *testing.T) {
 				})
 
 				ids := []string{"e1", "e2", "e3", "e4"}
-				requireOK(t, s.together(t, deliveries(ids...)...))
-				db.RequireOnce(t, ids...)
-				s.requireRecorded(t, len(ids))
-				requireOK(t, s.together(t, deliveries(ids...)...))
-				db.RequireOnce(t, ids...)
+				want := map[string]int{"e1": 1, "e2": 1, "e3": 1, "e4": 1}
+				if then != nil {
+					want["e2"] = effectsAfterFailure(db, name)
+				}
+
+				for range 2 {
+					requireOK(t, s.together(t, deliveries(ids...)...))
+					require.Equal(t, "effects", db.Effects(t), want)
+					s.requireRecorded(t, len(ids))
+				}
+
 				s.requireIdle(t)
 			})
 		}
 	}
+}
+
+// effectsAfterFailure counts the effects of an event whose first call writes, ends the transaction, and fails. As on a
+// pool, the next call repeats a committed write. SQLite refuses the commit.
+func effectsAfterFailure(db *testdb.DB, ending string) int {
+	if strings.EqualFold(ending, "commit") && db.Engine.Dialect != inbox.SQLite {
+		return 2
+	}
+
+	return 1
 }

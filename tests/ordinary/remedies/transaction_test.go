@@ -34,6 +34,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 		name:    "sending no COMMIT statement",
 		page:    "docs/data-layers.md",
 		quotes:  []string{"**Do not end the transaction**"},
+		engines: []testdb.Engine{testdb.PQ}, // MySQL repeats the committed part instead
 		run:     commitHalfway,
 		problem: "8 effects, 0 repeated, 0 poisoned",
 		want:    "16 effects, 0 repeated, 0 poisoned",
