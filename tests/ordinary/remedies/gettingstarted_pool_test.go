@@ -40,7 +40,7 @@ func TestWorkThatBelongsOnThePool(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "the job of a worker pool",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"`.Go(`, `WithoutCancel`", "fails once the handler has returned, also after `context.WithoutCancel`"},
+		quotes:  []string{"`errgroup`, `.Go(`", "fails once the handler has returned."},
 		run:     queueAJobForAWorker,
 		problem: "map[]",
 		want:    "map[job:1]",
@@ -111,7 +111,7 @@ func queueAJobForAWorker(t *testing.T, s *shop) string {
 		if s.follows {
 			inbox.AfterCommit(msg.Context(), func(ctx context.Context) { jobs <- ctx })
 		} else {
-			jobs <- context.WithoutCancel(msg.Context())
+			jobs <- msg.Context()
 		}
 
 		return nil
