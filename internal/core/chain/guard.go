@@ -5,7 +5,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
@@ -77,11 +76,6 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 
 	if !call.IdentifiesGoroutines() {
 		g.warn(msg, advice.NoGoroutineIDs)
-	}
-
-	const requeuer = "requeuer" // the handler of Watermill's component
-	if message.HandlerNameFromCtx(msg.Context()) == requeuer && msg.Metadata.Get(routed.PoisonReasonKey) != "" {
-		g.warn(msg, advice.Requeuer)
 	}
 }
 

@@ -1,7 +1,6 @@
 package middlewares_test
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -78,31 +77,40 @@ func TestRequeuer(t *testing.T) {
 		s.requireRecorded(t, 1)
 	})
 
-	t.Run("danger: behind a router's inbox it is a consumer too, and drops what fails twice", func(t *testing.T) {
+	t.Run("behind a router's inbox is passed through", func(t *testing.T) {
 		t.Parallel()
 
-		var (
-			s      = newStation(t)
-			logger = watermill.NewCaptureLogger()
-			ib     = s.db.New(t, inbox.WithLogger(logger))
-			w      = s.failing(2)
-			l      log
-		)
+		s := newStation(t)
+		logger := watermill.NewCaptureLogger()
+		ib := s.db.New(t, inbox.WithLogger(logger))
+		w := s.failing(3)
 
-		poisonQueue := s.cycle(t, s.Router)
-
-		s.AddMiddleware(l.middleware, poisonQueue, ib.Middleware)
+		s.AddMiddleware(s.cycle(t, s.Router), ib.Middleware)
 		s.start(t, w)
 
 		require.OK(t, s.pubsub.Publish(orders, newOrder("e1")))
-		require.Eventually(t, "two orders and two poisoned messages were acked", func() bool { return len(l.deliveries()) == 4 })
-		w.requireRuns(t, 2)
-		s.db.RequireOnce(t)
-		s.requireRecorded(t, 1) // the requeuer's
+		require.Eventually(t, "the fourth run is committed", func() bool { return s.db.Effects(t)["e1"] > 0 })
+		w.requireRuns(t, 4)
+		s.db.RequireOnce(t, "e1")
+		s.requireRecorded(t, 1)
+		require.Equal(t, "warnings", len(logger.Captured()[watermill.ErrorLogLevel]), 0)
+	})
 
-		warnings := logger.Captured()[watermill.ErrorLogLevel]
-		if len(warnings) != 1 || !strings.Contains(warnings[0].Msg, "give the requeuer its own router") {
-			t.Errorf("got the warnings %v, want one about the requeuer", warnings)
-		}
+	t.Run("is not confused with a service's handler of the same name", func(t *testing.T) {
+		t.Parallel()
+
+		s := newStation(t)
+		calls := 0
+
+		s.AddMiddleware(s.db.New(t).Middleware)
+		s.AddConsumerHandler("requeuer", orders, s.pubsub, func(*message.Message) error {
+			calls++
+
+			return nil
+		})
+		s.run(t)
+
+		require.OK(t, s.pubsub.Publish(orders, newOrder("e1"), newOrder("e1")))
+		require.Equal(t, "calls", calls, 1)
 	})
 }
