@@ -1,6 +1,10 @@
 package routed
 
-import "context"
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
 
 // KeyOf returns the unexported context key that one of Watermill's functions reads, such as
 // message.PublishTopicFromCtx. It calls the function with a context that records the lookup.
@@ -26,6 +30,14 @@ func (p *keyProbe) Value(key any) any {
 
 // GoChannelName is the name that a router gives to Watermill's GoChannel, as a publisher and as a subscriber.
 const GoChannelName = "gochannel.GoChannel"
+
+// IsInMemory reports whether the message with this context comes from a GoChannel, or from a FanOut, which has already
+// acked it to its broker. Neither delivers a nacked message again after a shutdown.
+func IsInMemory(ctx context.Context) bool {
+	name := message.SubscriberNameFromCtx(ctx)
+
+	return name == GoChannelName || name == "gochannel.FanOut"
+}
 
 // The metadata keys of Watermill's PoisonQueue, whose package the core does not depend on.
 const (
