@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -16,13 +17,14 @@ import (
 
 // A handler may publish its own message again, to the topic from which it came. If the copy still has the event's id,
 // the same consumer receives it and skips it as a duplicate, so the message is lost without a trace. Check makes that
-// mistake loud.
+// mistake loud. A copy with a new delay is a retry on purpose, and becomes a new event for this consumer. Other copies
+// stay duplicates, because a replay or a mirror may bring them back.
 
 var errOwnCopy = errors.New("the message has the id of the event that is being handled, " +
 	"so this consumer would skip it as a duplicate; give it a new id")
 
-// Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of
-// the handled event.
+// Check implements [publish.Host].Check. It marks retries, and refuses another message that would come back to its
+// consumer as a duplicate of the handled event.
 func (m *Messages) Check(
 	keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message,
 ) error {
@@ -30,9 +32,13 @@ func (m *Messages) Check(
 
 	comesBack := topic != "" && topic == message.SubscribeTopicFromCtx(c.Context) &&
 		!areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker))
-	isCopy := func(msg *message.Message) bool { return m.IsCopy(c.Context, msg, c.Event.Event) }
+	isSkipped := func(msg *message.Message) bool {
+		return !routed.DelayOf(msg).Replaces(c.Delay) && m.IsCopy(c.Context, msg, c.Event.Event)
+	}
 
-	if !comesBack || !slices.ContainsFunc(messages, isCopy) {
+	if !comesBack || !slices.ContainsFunc(messages, isSkipped) {
+		m.MarkRetries(c, messages)
+
 		return nil
 	}
 
@@ -40,6 +46,17 @@ func (m *Messages) Check(
 
 	return fmt.Errorf("inbox: publishing to topic %q in event %s: %w",
 		identity.Printable(topic), c.Event.Event, errOwnCopy)
+}
+
+// MarkRetries replaces each of a handler's messages that retries its event by a marked copy. The message itself may
+// share its metadata with the delivery, whose next attempt must remain the same event.
+func (m *Messages) MarkRetries(c *process.Call, messages []*message.Message) {
+	for i, msg := range messages {
+		if routed.DelayOf(msg).Replaces(c.Delay) && m.IsCopy(c.Context, msg, c.Event.Event) {
+			messages[i] = msg.CopyWithContext()
+			identity.MarkRetry(messages[i].Metadata, c.Event.Consumer)
+		}
+	}
 }
 
 // brokerClient matches the names that a router gives to the subscribers and publishers of Watermill's Pub/Subs and of

@@ -1,0 +1,58 @@
+package returns_test
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/components/requestreply"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+// A custom marshaler's reply looks exactly like this output, so a duplicate must get it again.
+func TestAnOutputWithARequestsMetadataIsResent(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t)
+	s.broker.setDown(true)
+
+	queue, err := middleware.PoisonQueue(new(recorder), "poison")
+	require.OK(t, err)
+
+	s.router.AddConsumerHandler("billing", "orders", s.orders, func(msg *message.Message) error {
+		invoice := message.NewMessageWithContext(msg.Context(), "invoice", nil)
+		maps.Copy(invoice.Metadata, msg.Metadata)
+
+		return s.events.Publish("invoices", invoice)
+	}).AddMiddleware(inbox.FailuresOnly(queue), s.Inbox.Middleware)
+	running.Run(t, s.router)
+
+	countWaiting := func() (n int) {
+		for _, err := range s.Inbox.Entries(t.Context(), inbox.Filter{Unpublished: true}) {
+			require.OK(t, err)
+
+			n++
+		}
+
+		return n
+	}
+
+	request := message.NewMessage("e1", nil)
+	request.Metadata.Set(requestreply.OperationIDMetadataKey, "operation")
+
+	require.Equal(t, "the ack", deliver(t, s.orders, request), true)
+	require.Eventually(t, "the event is listed", func() bool { return countWaiting() == 1 })
+
+	s.broker.setDown(false)
+	require.Equal(t, "the resent metadata", s.broker.await(t, 1).Metadata, request.Metadata)
+	require.Eventually(t, "the end of the wait", func() bool { return countWaiting() == 0 })
+	require.Equal(t, "messages before the duplicate", len(s.broker.messages()), 1)
+
+	require.Equal(t, "the duplicate's ack", deliver(t, s.orders, request), true)
+	require.Equal(t, "the repeated metadata", s.broker.await(t, 2).Metadata, request.Metadata)
+	require.Equal(t, "events whose outputs wait after the duplicate", countWaiting(), 0)
+}
