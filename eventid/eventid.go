@@ -8,7 +8,8 @@
 // https://github.com/watermill-inbox/inbox/blob/main/docs/renaming.md#changing-the-identity
 //
 // An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it
-// is a JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
+// is a JSON object, which may have any size. If an extractor reads a body with more than 10,000 levels, the inbox
+// refuses the message with inbox.ErrNoEventID. All extractors are safe for concurrent use.
 package eventid
 
 import (
@@ -31,15 +32,27 @@ func Header(name string) func(*message.Message) string {
 func JSON(name string, nested ...string) func(*message.Message) string {
 	path := slices.Concat([]string{name}, nested)
 
-	return func(msg *message.Message) string { return producer.Field(msg.Payload, path...) }
+	return func(msg *message.Message) string {
+		value, err := producer.Field(msg.Payload, path...)
+		producer.Report(msg, err)
+
+		return value
+	}
 }
 
 // Known returns the id that inbox.WithKnownProducers finds, or "" for other messages, such as Watermill's. Prefer that
 // option, which also finds the source within which a CloudEvent's id is unique.
-func Known(msg *message.Message) string { return producer.Find(msg.Metadata, msg.Payload).ID }
+func Known(msg *message.Message) string { return find(msg).ID }
 
 // KnownSource returns the source of a CloudEvent in binary or structured mode, and otherwise the subscribed topic.
 // Unlike the default, it ignores the metadata "event_source".
 func KnownSource(msg *message.Message) string {
-	return cmp.Or(producer.Find(msg.Metadata, msg.Payload).Source, message.SubscribeTopicFromCtx(msg.Context()))
+	return cmp.Or(find(msg).Source, message.SubscribeTopicFromCtx(msg.Context()))
+}
+
+func find(msg *message.Message) producer.Match {
+	m := producer.Find(msg.Metadata, msg.Payload)
+	producer.Report(msg, m.Err)
+
+	return m
 }

@@ -43,7 +43,7 @@ func TestJSON(t *testing.T) {
 		{`{"meta":{"id":{}}}`, ""},
 		{`{"meta":{"id":"\ud800"}}`, ""},
 		{start, ""},
-		{start + `"` + strings.Repeat("x", 4<<20) + `"}`, ""},
+		{start + `"` + strings.Repeat("x", 4<<20) + `"}`, "e1"},
 		{start + strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + `}`, ""},
 	} {
 		if got := eventid.JSON("meta", "id")(message.NewMessage("", []byte(test.body))); got != test.want {

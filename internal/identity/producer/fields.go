@@ -10,9 +10,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// MaxBody is the size in bytes above which a body is not parsed. encoding/json limits the depth to 10,000 levels.
-const MaxBody = 4 << 20
-
 // FoldName returns a name in lower case and without separators, so that its spellings compare equal.
 func FoldName(name string) string {
 	return strings.Map(func(r rune) rune {
@@ -53,34 +50,38 @@ func foldHeaders(metadata map[string]string) map[string]header {
 	return folded
 }
 
-// Field returns the string or number at a path of member names in a JSON body, or "".
-func Field(body []byte, path ...string) string {
-	if len(path) == 0 {
-		return ""
+// Field returns the string or number at a path of member names in a JSON body, or "". Its only error is [ErrTooDeep].
+func Field(body []byte, path ...string) (string, error) {
+	o, err := parseObject(body)
+	if len(path) == 0 || err != nil {
+		return "", err
 	}
 
 	for _, name := range path[:len(path)-1] {
-		body = parseObject(body)[name]
+		o, _ = parseObject(o[name]) // a member is less deep than the body
 	}
 
-	return parseObject(body).text(path[len(path)-1])
+	return o.text(path[len(path)-1]), nil
 }
 
 // object is a JSON object whose members are not parsed yet.
 type object map[string]json.RawMessage
 
-// parseObject returns nil unless body is one JSON object within the limits.
-func parseObject(body []byte) (o object) {
-	if len(body) > MaxBody {
-		return nil
-	}
-
+// parseObject returns nil unless body is one JSON object. Its only error is [ErrTooDeep].
+func parseObject(body []byte) (o object, err error) {
 	body = bytes.TrimPrefix(body, []byte("\ufeff")) // .NET's UTF-8 encoder writes a byte order mark
-	if json.Unmarshal(body, &o) != nil {
-		return nil
+
+	err = json.Unmarshal(body, &o)
+	if err == nil {
+		return o, nil
 	}
 
-	return o
+	// encoding/json has no error value for its limit.
+	if strings.Contains(err.Error(), "exceeded max depth") && bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
+		return nil, ErrTooDeep
+	}
+
+	return nil, nil
 }
 
 func (o object) has(names ...string) bool {

@@ -17,6 +17,7 @@ import (
 type Match struct {
 	Format           string // the format's name for display; never text from the message
 	ID, Source, Type string
+	Err              error // [ErrTooDeep] or nil
 }
 
 // Find returns the normalised id of the first format that a message matches. The order is:
@@ -38,6 +39,10 @@ func Find(metadata map[string]string, body []byte) Match {
 	m := findInHeaders(headers)
 	if m.ID == "" {
 		m = findInBody(body)
+	}
+
+	if m.Err != nil {
+		return m
 	}
 
 	// Bridges between brokers also use the header MessageId for the transport's id, so an id in the body has
@@ -122,11 +127,14 @@ var envelopeMarks = []string{`"specversion"`, `"TopicArn"`, `"detail-type"`, `"m
 
 func findInBody(body []byte) Match {
 	isInBody := func(mark string) bool { return bytes.Contains(body, []byte(mark)) }
-	if len(body) > MaxBody || !slices.ContainsFunc(envelopeMarks, isInBody) {
+	if !slices.ContainsFunc(envelopeMarks, isInBody) {
 		return Match{}
 	}
 
-	o := parseObject(body)
+	o, err := parseObject(body)
+	if err != nil {
+		return Match{Err: err}
+	}
 
 	isSNSNotification := o.text("Type") == "Notification" && o.has("TopicArn")
 	if !isSNSNotification {
@@ -134,8 +142,13 @@ func findInBody(body []byte) Match {
 	}
 
 	// SNS assigns a new id each time an event is published, so an id inside the notification is better.
-	if inner := matchEnvelope(parseObject([]byte(o.text("Message")))); inner.ID != "" {
-		return inner
+	inner, err := parseObject([]byte(o.text("Message")))
+	if err != nil {
+		return Match{Err: err}
+	}
+
+	if m := matchEnvelope(inner); m.ID != "" {
+		return m
 	}
 
 	return Match{Format: "SNS", ID: o.text("MessageId")}
@@ -163,7 +176,14 @@ func isStripeEvent(o object) bool {
 }
 
 // CloudEvent reads a CloudEvent in structured mode, without normalising it.
-func CloudEvent(body []byte) Match { return matchCloudEvent(parseObject(body)) }
+func CloudEvent(body []byte) Match {
+	o, err := parseObject(body)
+	if err != nil {
+		return Match{Err: err}
+	}
+
+	return matchCloudEvent(o)
+}
 
 func matchCloudEvent(o object) Match {
 	m := Match{Format: "CloudEvents", ID: o.text("id"), Source: o.text("source"), Type: o.text("type")}

@@ -15,7 +15,7 @@ func Suggest(metadata map[string]string, body []byte) string {
 	}
 
 	headers := foldHeaders(metadata)
-	o := parseObject(body)
+	o, _ := parseObject(body) // a body that is too deep has no candidates
 	members := slices.Sorted(maps.Keys(o))
 	likelyNames := []string{
 		"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id",

@@ -1,0 +1,88 @@
+package identities_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// published returns a CloudEvent under a new UUID.
+func published(data string) *message.Message {
+	return message.NewMessage(watermill.NewUUID(), []byte(`{"specversion":"1.0","source":"/shop","data":`+data+`,"id":"e1"}`))
+}
+
+func TestIDsInLargeBodies(t *testing.T) {
+	t.Parallel()
+
+	large := `"` + strings.Repeat("x", 5<<20) + `"`
+	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
+	uuid := func(msg *message.Message) string { return msg.UUID }
+
+	for name, opt := range map[string]inbox.Option{
+		"WithKnownProducers": inbox.WithKnownProducers(),
+		"eventid.Known":      inbox.WithEventID(eventid.Known, uuid),
+		"eventid.JSON":       inbox.WithEventID(eventid.JSON("id"), uuid),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			calls := 0
+			ib := testdb.OpenWithEffects(t, testdb.Default()).New(t, opt, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+			handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+				calls++
+
+				return nil, nil
+			})
+
+			for range 2 {
+				_, err := handle(published(large))
+				require.OK(t, err)
+			}
+
+			require.Equal(t, "calls for a republished event", calls, 1)
+
+			_, err := handle(published(deep))
+			if !errors.Is(err, inbox.ErrNoEventID) || !strings.Contains(err.Error(), "10,000 levels") {
+				t.Errorf("a deep body got the error %v, want the limit", err)
+			}
+
+			require.Equal(t, "calls after a deep body", calls, 1)
+		})
+	}
+
+	t.Run("a deep body does not matter beside a header", func(t *testing.T) {
+		t.Parallel()
+
+		ib := testdb.OpenWithEffects(t, testdb.Default()).New(t, inbox.WithEventID(eventid.Header("event_id"), eventid.JSON("id")),
+			inbox.WithKnownProducers(), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+
+		msg := published(deep)
+		msg.Metadata.Set("event_id", "e2")
+
+		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
+		require.OK(t, err)
+	})
+}
+
+func BenchmarkIDInABody(b *testing.B) {
+	for _, mebibytes := range []int{1, 8, 64} {
+		msg := published("[" + strings.Repeat(`{"sku":"abcde"},`, mebibytes<<16) + "0]")
+
+		b.Run(fmt.Sprint(mebibytes, "MiB"), func(b *testing.B) {
+			b.SetBytes(int64(len(msg.Payload)))
+
+			for b.Loop() {
+				require.Equal(b, "id", eventid.Known(msg), "e1")
+			}
+		})
+	}
+}
