@@ -33,7 +33,7 @@ func openKafka(_ context.Context, addr, topic string, prefetch bool, logger wate
 
 	var err error
 	if prefetch {
-		subscriber, err = prefetching.NewSubscriber(config, logger)
+		subscriber, err = prefetching.NewSubscriber(config, logger, prefetching.WithPrefetch(256))
 	} else {
 		subscriber, err = kafka.NewSubscriber(config, logger)
 	}

@@ -49,7 +49,7 @@ func openNATS(_ context.Context, addr, topic string, prefetch bool, logger water
 
 	var subscriber message.Subscriber
 	if prefetch {
-		subscriber, err = prefetching.NewSubscriber(config, logger)
+		subscriber, err = prefetching.NewSubscriber(config, logger, prefetching.WithPrefetch(256))
 	} else {
 		subscriber, err = watermillnats.NewSubscriber(config, logger)
 	}

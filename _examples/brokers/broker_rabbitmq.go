@@ -24,7 +24,7 @@ func openRabbitMQ(_ context.Context, addr, topic string, prefetch bool, logger w
 
 	var err error
 	if prefetch {
-		subscriber, err = prefetching.NewSubscriber(config, logger)
+		subscriber, err = prefetching.NewSubscriber(config, logger, prefetching.WithPrefetch(256))
 	} else {
 		subscriber, err = amqp.NewSubscriber(config, logger)
 	}

@@ -17,15 +17,18 @@ type subscriber interface {
 	Ready(ctx context.Context) error
 }
 
+// prefetch lets orders be handled at once, because no order depends on another.
+const prefetch = 16
+
 // newSubscriber selects the broker by its URL. In your own service, keep only the line for your broker.
 func newSubscriber(url, consumer string) (subscriber, error) {
 	switch {
 	case strings.HasPrefix(url, "amqp"):
-		return amqp.NewDurableSubscriber(url, consumer)
+		return amqp.NewDurableSubscriber(url, consumer, amqp.WithPrefetch(prefetch))
 	case strings.HasPrefix(url, "nats://"):
-		return nats.NewDurableSubscriber(url, consumer)
+		return nats.NewDurableSubscriber(url, consumer, nats.WithPrefetch(prefetch))
 	default:
-		return kafka.NewDurableSubscriber(url, consumer)
+		return kafka.NewDurableSubscriber(url, consumer, kafka.WithPrefetch(prefetch))
 	}
 }
 

@@ -52,6 +52,8 @@ type consumer struct {
 	health        *health.Subscription
 	fields        watermill.LogFields
 	values        context.Context // provides the values of messages' contexts
+	window        int             // how many messages are handled or wait for their key
+	qos           int             // how many unacked messages the server sends
 	closeRequeues atomic.Bool     // the channel is about to close, which will requeue all messages in order
 }
 
@@ -66,6 +68,8 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 	c := &consumer{
 		Subscriber: s,
 		params:     params,
+		window:     s.settings.Prefetch,
+		qos:        s.settings.Prefetch,
 		values:     context.WithoutCancel(ctx),
 		fields: watermill.LogFields{
 			"topic":              topic,
@@ -73,6 +77,11 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 			"amqp_exchange_name": params.ExchangeName,
 			"amqp_routing_key":   params.RoutingKey,
 		},
+	}
+
+	if isSerial := s.settings.Negotiate(ctx); isSerial { // as Watermill's subscriber, which only buffers up to the Qos
+		c.window = 1
+		c.qos = max(1, s.config.Consume.Qos.PrefetchCount)
 	}
 
 	if s.durable != nil {
@@ -89,20 +98,20 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 // isPreset reports whether the subscriber comes from NewDurableSubscriber. Only such a consumer has a topology.
 func (c *consumer) isPreset() bool { return c.topology != nil }
 
-func (s *Subscriber) newSubscription(fields watermill.LogFields) *prefetch.Subscription {
+func (c *consumer) newSubscription() *prefetch.Subscription {
 	pause := nackPause
-	if s.config.Consume.NoRequeueOnNack { // a nacked message does not come back
+	if c.config.Consume.NoRequeueOnNack { // a nacked message does not come back
 		pause = 0
 	}
 
 	return prefetch.New(prefetch.Options{
-		Prefetch:          s.settings.Prefetch,
-		OrderingKey:       s.settings.OrderingKey,
+		Prefetch:          c.window,
+		OrderingKey:       c.settings.OrderingKey,
 		NackPause:         pause,
 		RedeliveryTimeout: redeliveryTimeout,
 		UnmarshalPause:    pause,
-		Logger:            s.logger,
-		Fields:            fields,
+		Logger:            c.logger,
+		Fields:            c.fields,
 	})
 }
 
@@ -159,6 +168,11 @@ func (c *consumer) consume(ctx context.Context, l link) {
 // feed moves deliveries into the window, the subscription's set of unfinished messages. It returns true if the
 // Subscribe ends, and false if the channel is lost or the server cancels the consumer.
 func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) (subscribeEnded bool) {
+	if c.qos > c.window { // a delivery may wait for room behind a hung handler
+		unlink := context.AfterFunc(ctx, src.Stop)
+		defer unlink()
+	}
+
 	for ctx.Err() == nil {
 		select {
 		case delivered, ok := <-l.deliveries:
@@ -210,7 +224,7 @@ func (c *consumer) watch(ctx context.Context, l link) {
 // another consumer would then get messages whose keys are still being handled here, or would overtake the messages that
 // wait here.
 func (c *consumer) end(src *prefetch.Source, l link) {
-	ordered := c.settings.OrderingKey != nil || c.settings.Prefetch == 1
+	ordered := c.settings.OrderingKey != nil || c.window == 1
 	if ordered {
 		c.closeRequeues.Store(true)
 	} else {

@@ -20,7 +20,7 @@ func TestAHandlerThatDoesNotFinishIsCancelledAfter10SecondsAndGivenUpAfter30(t *
 		s.settings.Prefetch = 1 // so that ending needs no channel
 
 		c := s.newConsumer(t.Context(), "orders")
-		c.subscription = s.newSubscription(c.fields)
+		c.subscription = c.newSubscription()
 		defer c.subscription.Close()
 
 		src := c.subscription.Open(prefetch.SourceOptions{})[0]

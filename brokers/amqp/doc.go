@@ -1,5 +1,5 @@
-// Package amqp provides a Watermill subscriber that keeps many messages of a RabbitMQ queue in flight, and finds ids
-// for messages whose producer does not use Watermill.
+// Package amqp provides a Watermill subscriber that can keep many messages of a RabbitMQ queue in flight, and finds
+// ids for messages whose producer does not use Watermill.
 //
 // # Presets
 //
@@ -13,10 +13,10 @@
 // # Many messages in flight
 //
 // Watermill's subscriber delivers the next message only after the previous one was acked, whatever its Qos says.
-// [NewSubscriber] takes the same configuration, but keeps up to 256 messages in flight ([WithPrefetch]):
+// [NewSubscriber] takes the same configuration and does the same, until an option asks for more ([WithPrefetch]):
 //
 //	queue := wmamqp.GenerateQueueNameTopicNameWithSuffix("billing") // the queue of this consumer
-//	sub, err := amqp.NewSubscriber(wmamqp.NewDurablePubSubConfig(uri, queue), logger)
+//	sub, err := amqp.NewSubscriber(wmamqp.NewDurablePubSubConfig(uri, queue), logger, amqp.WithPrefetch(256))
 //
 // It works with any handler, with or without an inbox. Like Watermill's subscriber, it delivers at least once.
 //
@@ -32,8 +32,9 @@
 //
 // # Ordering
 //
-// Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
-// To keep the queue's order, give every message the same non-empty key.
+// By default, each instance handles its messages one at a time, in the order of delivery. With [WithOrderingKey],
+// messages with the same key are handled sequentially, and different keys concurrently. To keep the queue's order
+// across instances, give every message the same non-empty key.
 //
 // # Acks and nacks
 //
@@ -53,7 +54,7 @@
 // # Shutdown
 //
 // Calling Close or cancelling the context of Subscribe cancels the consumer and requeues undispatched messages. Running
-// handlers have 30 s to finish, and their contexts are cancelled after 10 s. With [WithOrderingKey] or WithPrefetch(1),
+// handlers have 30 s to finish, and their contexts are cancelled after 10 s. With a key or one call at a time,
 // the consumer keeps its messages until the handlers have finished, and then requeues them in order for the next active
 // consumer. Before RabbitMQ 4.3, this requeuing counts towards the delivery limit of a quorum queue. The queue that
 // the preset creates never reaches its limit.

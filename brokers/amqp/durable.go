@@ -16,6 +16,13 @@ const (
 	maxReconnectPause = 5 * time.Second
 )
 
+// presetPrefetch sets a default. Unlike WithPrefetch, it does not ask for concurrency.
+var presetPrefetch = option(func(s *settings) error {
+	s.Prefetch = preset.Prefetch
+
+	return nil
+})
+
 // NewDurableSubscriber connects to url and returns a subscriber that needs no further configuration. url is an amqp://
 // or amqps:// URL, or a comma-separated list with a URL for each node of a cluster. Give each handler its own consumer
 // name. Instances of a service use the same name, and share the messages.
@@ -28,7 +35,7 @@ const (
 // everything exists, the user needs only read permission on the queue. A stream or an exchange of another type is an
 // error: use [NewSubscriber] for a topology of your own.
 //
-// The subscriber keeps 16 messages in flight ([WithPrefetch]), reads messages from any producer ([Marshaler]),
+// The subscriber delivers one message at a time ([WithPrefetch]), reads messages from any producer ([Marshaler]),
 // reconnects without limit, and logs errors to slog.Default ([WithLogger]).
 func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subscriber, error) {
 	durable, err := preset.NewConsumer(consumer)
@@ -42,11 +49,10 @@ func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subs
 
 	config := wmamqp.NewDurablePubSubConfig(url, wmamqp.GenerateQueueNameTopicNameWithSuffix(consumer))
 	config.Marshaler = Marshaler{}
-	config.Consume.Qos.PrefetchCount = preset.Prefetch
 	config.Connection.Reconnect = wmamqp.DefaultReconnectConfig()
 	config.Connection.Reconnect.BackoffMaxInterval = maxReconnectPause
 
-	s, err := NewSubscriber(config, preset.Logger(), opts...)
+	s, err := NewSubscriber(config, preset.Logger(), append([]SubscriberOption{presetPrefetch}, opts...)...)
 	if err != nil {
 		return nil, err
 	}

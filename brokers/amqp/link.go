@@ -72,8 +72,8 @@ func (c *consumer) startOn(channel *amqp.Channel, arguments amqp.Table) (l link,
 		l.tag = "watermill-" + watermill.NewShortUUID()
 	}
 
-	if err := channel.Qos(c.settings.Prefetch, consume.Qos.PrefetchSize, consume.Qos.Global); err != nil {
-		return link{}, fmt.Errorf("setting Config.Consume.Qos, with prefetch %d: %w", c.settings.Prefetch, err)
+	if err := channel.Qos(c.qos, consume.Qos.PrefetchSize, consume.Qos.Global); err != nil {
+		return link{}, fmt.Errorf("setting Config.Consume.Qos, with prefetch %d: %w", c.qos, err)
 	}
 
 	const autoAck = false

@@ -47,6 +47,7 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields water
 			Prefetch:       s.settings.Prefetch,
 			Distance:       max(minDistance, 4*s.settings.Prefetch),
 			OrderingKey:    s.settings.OrderingKey,
+			Serial:         s.settings.Negotiate(ctx),
 			Resend:         true,
 			NackPause:      s.config.NackResendSleep,
 			UnmarshalPause: s.config.ReconnectRetrySleep,

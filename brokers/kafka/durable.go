@@ -17,6 +17,13 @@ import (
 // looks for new partitions in it. A new partition is assigned within two intervals.
 const partitionCheckInterval = 10 * time.Second
 
+// presetPrefetch sets a default. Unlike WithPrefetch, it does not ask for concurrency.
+var presetPrefetch = option(func(s *settings) error {
+	s.Prefetch = preset.Prefetch
+
+	return nil
+})
+
 // NewDurableSubscriber returns a subscriber that needs no further configuration. url lists the brokers, as
 // "host:port,host:port" with an optional "kafka://" in front. Give each handler its own consumer name. Instances of a
 // service use the same name, and share the partitions.
@@ -28,8 +35,9 @@ const partitionCheckInterval = 10 * time.Second
 //
 // New partitions are read within half a minute. A topic that is deleted after Subscribe is not created again.
 //
-// The subscriber keeps 16 messages in flight ([WithPrefetch]), reads records from any producer ([Unmarshaler]),
-// reconnects without limit, and logs errors to slog.Default ([WithLogger]).
+// The subscriber delivers one record of each key at a time, and one record without a key for each partition
+// ([WithPrefetch]). It reads records from any producer ([Unmarshaler]), reconnects without limit, and logs errors to
+// slog.Default ([WithLogger]).
 func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subscriber, error) {
 	brokers, err := parseBrokers(url)
 	if err != nil {
@@ -52,7 +60,7 @@ func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subs
 		ConsumerGroup:         consumer,
 		Unmarshaler:           Unmarshaler{},
 		OverwriteSaramaConfig: client,
-	}, preset.Logger(), append([]SubscriberOption{WithPrefetch(preset.Prefetch)}, opts...)...)
+	}, preset.Logger(), append([]SubscriberOption{presetPrefetch}, opts...)...)
 	if err != nil {
 		return nil, err
 	}

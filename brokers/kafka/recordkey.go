@@ -6,7 +6,7 @@ import (
 )
 
 // RecordKey is a function for inbox.WithOrderingKey. It returns the key of a message's record, or "" if the record has
-// no key. Use it with Watermill's own Kafka subscriber, and whenever the inbox stores every message first.
+// no key. Use it with Watermill's own Kafka subscriber.
 //
 //	ib.AddConsumerHandler(router, "billing", "orders", subscriber, charge,
 //		inbox.WithStoreOnFailure(), inbox.WithOrderingKey(kafka.RecordKey))

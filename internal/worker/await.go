@@ -24,10 +24,7 @@ func (s *subscription) await(d *delivery, start time.Time) (c completion, ok boo
 	running := s.host.Activity.Of(s.consumer).Begin(d.Event.ID, stored, &d.Queued)
 	defer running.End()
 
-	if s.isOrderUndeclared() && d.row.orderingKey == 0 {
-		s.overlap.Begin(s.host.Advice, d.Event.Event, direct)
-		defer s.overlap.End(direct)
-	}
+	defer s.leaveTurnstile(d)
 
 	dispatched := time.Now()
 	defer func() { // adds the duration to the result

@@ -20,6 +20,9 @@ type backlog struct {
 	behind atomic.Bool   // the table may have due messages
 	wake   chan struct{} // signals fetchAll to fetch
 
+	stores   atomic.Int64 // counts the stores that have left due messages
+	caughtUp atomic.Int64 // the value of stores before the last fetch that has left no due message
+
 	mu      sync.Mutex // guards the timer
 	timer   *time.Timer
 	wakesAt time.Time // zero: the timer is not running

@@ -26,6 +26,7 @@
 //	fetch.go         leases due messages; one goroutine per shard, which owns the cursor
 //	cursor.go        decides where a fetch starts
 //	slots.go         limits the number of leased messages; slots.mu
+//	serial.go        one call at a time, unless an option asks for more; turnstile.mu
 //	dispatch.go      sends messages to the router; one goroutine
 //	await.go         waits for the ack, the nack or the timeout; one goroutine per running handler
 //	delivery.go      the state of one dispatched message; atomics, and its attempt.Attempt

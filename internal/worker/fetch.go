@@ -111,6 +111,7 @@ func (s *subscription) fetch(
 	ctx context.Context, b *backlog, cursor *cursor, n int,
 ) (deliveries []*delivery, err error) {
 	from := cursor.next(time.Now())
+	stores := b.stores.Load()
 
 	var (
 		fetched queue.Fetched
@@ -135,6 +136,10 @@ func (s *subscription) fetch(
 	deliveries = make([]*delivery, 0, len(fetched.Messages))
 
 	for _, l := range fetched.Messages {
+		if s.turnstile != nil && l.OrderingKey != 0 {
+			s.slots.widen()
+		}
+
 		if d := s.deliverOrComplete(l, start); d != nil {
 			deliveries = append(deliveries, d)
 		}
@@ -149,6 +154,7 @@ func (s *subscription) fetch(
 		return deliveries, err
 	}
 
+	b.caughtUp.Store(stores)
 	b.behind.Store(false)
 
 	fromBeginning := from == queue.Cursor{}

@@ -17,6 +17,7 @@ type slots struct {
 
 	mu      sync.Mutex
 	free    int
+	closed  int       // how many of the free slots a serial subscription does not use
 	retryAt time.Time // when to try again with one message; zero while somebody reads the channel
 }
 
@@ -36,10 +37,26 @@ func (s *slots) take(n int) int {
 
 	// free can be negative: a repeated store also finds the messages that its first try has leased, which may be more
 	// than it has reserved slots for.
-	n = max(0, min(n, s.free))
+	n = max(0, min(n, s.free-s.closed))
 	s.free -= n
 
 	return n
+}
+
+// narrow closes all slots but one, before any slot is taken.
+func (s *slots) narrow() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.closed = s.free - 1
+}
+
+// widen opens the slots that narrow has closed.
+func (s *slots) widen() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.closed = 0
 }
 
 func (s *slots) give(n int) {

@@ -28,14 +28,14 @@ func (spec serviceSpec) subscriber(consumer string, log watermill.LoggerAdapter)
 		config.OverwriteSaramaConfig.Net.Proxy.Dialer = wire.Dialer(spec.BrokerAddr)
 		config.ConsumerGroup = consumer
 
-		return kafka.NewSubscriber(config, log)
+		return kafka.NewSubscriber(config, log, kafka.WithPrefetch(256))
 	case "nats":
 		return nats.NewSubscriber(wmnats.SubscriberConfig{
 			URL: spec.BrokerAddr, QueueGroupPrefix: consumer,
 			JetStream: wmnats.JetStreamConfig{AutoProvision: true, DurablePrefix: consumer},
-		}, log)
+		}, log, nats.WithPrefetch(256))
 	default:
-		return amqp.NewSubscriber(rabbitMQConfig(spec.BrokerAddr, consumer), log)
+		return amqp.NewSubscriber(rabbitMQConfig(spec.BrokerAddr, consumer), log, amqp.WithPrefetch(256))
 	}
 }
 

@@ -62,8 +62,7 @@ func (s *Subscription) dispatch() {
 			continue
 		}
 
-		if ticket := e.ticket; ticket != ordering.Unordered {
-			ticket.HasChosenKey = s.opts.OrderingKey != nil
+		if ticket := e.ticket; ticket != ordering.Unordered && e.Key() != "" {
 			ctx = ticket.NewContext(ctx, msg, func() { s.dispatchNext(e.key, ticket) })
 		}
 

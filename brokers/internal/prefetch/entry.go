@@ -54,8 +54,15 @@ const (
 	finished
 )
 
-// Key returns the ordering key of an entry that is not yet in the window, or "".
-func (e *Entry) Key() string { return e.key }
+// Key returns the ordering key of an entry that is not yet in the window, or "". The key of [Options].Serial does not
+// count.
+func (e *Entry) Key() string {
+	if e.key == e.source.serialKey {
+		return ""
+	}
+
+	return e.key
+}
 
 // ID returns the ID of the entry's [Delivery].
 func (e *Entry) ID() uint64 { return e.delivery.ID }

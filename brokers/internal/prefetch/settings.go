@@ -1,6 +1,7 @@
 package prefetch
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -10,7 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
-// DefaultPrefetch is the default of WithPrefetch.
+// DefaultPrefetch is the default of WithPrefetch for a subscription that is not serial.
 const DefaultPrefetch = 256
 
 // OrderingKey returns a message's ordering key: messages with the same key are handled one after another. "" means no
@@ -24,6 +25,21 @@ type Keyed = ordering.Keyed
 type Settings struct {
 	Prefetch    int // 0: not set
 	OrderingKey OrderingKey
+
+	chosePrefetch bool // Prefetch comes from WithPrefetch, and is no default
+}
+
+// Negotiate tells the inbox whether the settings ask for concurrency, and reports whether the subscription is serial:
+// neither the settings nor the inbox's options say how many messages may be handled at once. ctx is the context of
+// Subscribe.
+func (s *Settings) Negotiate(ctx context.Context) (isSerial bool) {
+	concurrency := ordering.ConcurrencyOf(ctx)
+
+	if s.OrderingKey != nil || (s.chosePrefetch && s.Prefetch > 1) {
+		concurrency.Allow()
+	}
+
+	return !s.chosePrefetch && !concurrency.IsAllowed()
 }
 
 // Configure applies the options of a subscriber to s, which is a Settings or contains one. O is the option type of the
@@ -49,6 +65,7 @@ func (s *Settings) SetPrefetch(n, most int) error {
 	}
 
 	s.Prefetch = n
+	s.chosePrefetch = true
 
 	return nil
 }

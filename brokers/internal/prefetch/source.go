@@ -1,6 +1,9 @@
 package prefetch
 
 import (
+	"cmp"
+	"crypto/rand"
+
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
@@ -15,8 +18,9 @@ type SourceOptions struct {
 // Source is a group of deliveries that end together. It is safe for concurrent use. Messages offered by one goroutine
 // keep their order.
 type Source struct {
-	s    *Subscription
-	opts SourceOptions
+	s         *Subscription
+	opts      SourceOptions
+	serialKey string // see Options.Serial; "" without it
 
 	stopped chan struct{} // closed when nothing more is dispatched
 	idle    chan struct{} // closed when stopped and nothing is running
@@ -50,6 +54,11 @@ func (s *Subscription) Open(opts ...SourceOptions) []*Source {
 			room:    make(chan struct{}, 1),
 			entries: make(map[*Entry]struct{}),
 		}
+
+		if s.opts.Serial {
+			opened[i].serialKey = rand.Text() // no producer's key can equal it
+		}
+
 		s.sources[opened[i]] = struct{}{}
 	}
 
@@ -74,7 +83,7 @@ func (src *Source) Prepare(d Delivery) *Entry {
 	e := &Entry{
 		source:   src,
 		delivery: d,
-		key:      d.Key,
+		key:      cmp.Or(d.Key, src.serialKey),
 		ticket:   ordering.Unordered,
 		keyKnown: src.s.opts.OrderingKey == nil, // without that function, the key of the delivery counts
 	}

@@ -20,6 +20,9 @@ type Options struct {
 	Distance int
 	// OrderingKey replaces the deliveries' own keys, if it is not nil.
 	OrderingKey OrderingKey
+	// Serial gives the deliveries of a source that have no key a common key. The inbox does not see that key, so a
+	// stored message does not hold it. Serial excludes OrderingKey.
+	Serial bool
 	// Resend dispatches nacked messages again from memory, instead of giving them back to the broker.
 	Resend bool
 	// NackPause is how long a nacked message waits before it is dispatched again or given back.

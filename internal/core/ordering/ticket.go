@@ -26,9 +26,6 @@ import (
 
 // Ticket is the position of a dispatched message among the messages of its ordering key.
 type Ticket struct {
-	// HasChosenKey is set before the dispatch if the key comes from the user's function, and not from the broker.
-	HasChosenKey bool
-
 	predecessor, own *Outcome
 
 	key          string

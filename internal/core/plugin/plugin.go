@@ -25,6 +25,8 @@ type Routers struct {
 	// because a message may be waiting for the router to close its publisher. The work then gets three times as long to
 	// end.
 	Grace time.Duration
+	// Concurrent asks the subscribers of brokers/ for many messages in flight, which batches need.
+	Concurrent bool
 
 	inUse atomic.Bool
 

@@ -34,13 +34,13 @@ func (r route) newPublisher() (message.Publisher, error) {
 func (r route) newSubscriber() (message.Subscriber, error) {
 	switch r.Broker {
 	case "rabbitmq":
-		return amqp.NewDurableSubscriber(r.URL, r.Topic, ifKeyed(r, amqp.WithOrderingKey(accountOf))...)
+		return amqp.NewDurableSubscriber(r.URL, r.Topic, append(ifKeyed(r, amqp.WithOrderingKey(accountOf)), amqp.WithPrefetch(16))...)
 	case "kafka":
-		opts := append(ifKeyed(r, kafka.WithOrderingKey(accountOf)), kafka.WithClientConfig(r.dialOnlyURL))
+		opts := append(ifKeyed(r, kafka.WithOrderingKey(accountOf)), kafka.WithClientConfig(r.dialOnlyURL), kafka.WithPrefetch(16))
 
 		return kafka.NewDurableSubscriber(r.URL, r.Topic, opts...)
 	default:
-		return nats.NewDurableSubscriber(r.URL, r.Topic, ifKeyed(r, nats.WithOrderingKey(accountOf))...)
+		return nats.NewDurableSubscriber(r.URL, r.Topic, append(ifKeyed(r, nats.WithOrderingKey(accountOf)), nats.WithPrefetch(16))...)
 	}
 }
 

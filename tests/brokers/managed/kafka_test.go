@@ -113,6 +113,8 @@ func (tp *topic) awaitCommitted(partition int32, offset int64) {
 func (tp *topic) subscriber(opts ...kafka.SubscriberOption) *kafka.Subscriber {
 	tp.t.Helper()
 
+	opts = append([]kafka.SubscriberOption{kafka.WithPrefetch(16)}, opts...)
+
 	sub, err := kafka.NewDurableSubscriber(tp.addr, tp.group, append(opts, kafka.WithLogger(tp.log))...)
 	require.OK(tp.t, err)
 	tp.t.Cleanup(func() { require.OK(tp.t, sub.Close()) })

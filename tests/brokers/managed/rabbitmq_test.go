@@ -66,6 +66,8 @@ func (r *rabbit) isVersion3() bool {
 func (r *rabbit) subscriber(url string, opts ...amqp.SubscriberOption) *amqp.Subscriber {
 	r.t.Helper()
 
+	opts = append([]amqp.SubscriberOption{amqp.WithPrefetch(16)}, opts...)
+
 	sub, err := amqp.NewDurableSubscriber(url, "billing", append(opts, amqp.WithLogger(r.log))...)
 	require.OK(r.t, err)
 	r.t.Cleanup(func() { require.OK(r.t, sub.Close()) })

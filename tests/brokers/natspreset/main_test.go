@@ -126,6 +126,7 @@ func (s *scene) newPresetSubscriber(url string, opts ...nats.SubscriberOption) *
 	s.t.Helper()
 
 	logger := watermill.NewCaptureLogger()
+	opts = append([]nats.SubscriberOption{nats.WithPrefetch(16)}, opts...)
 	sub, err := nats.NewDurableSubscriber(url, "billing", append(opts, nats.WithLogger(logger))...)
 	require.OK(s.t, err)
 

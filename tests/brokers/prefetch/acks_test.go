@@ -21,7 +21,7 @@ func TestNATSAnswersWithoutDelayOrConfirmationReachTheServer(t *testing.T) {
 	config.NakDelay = wmnats.NewStaticDelay(0)
 	config.JetStream.AckAsync = true
 
-	sub, err := nats.NewSubscriber(config, nil)
+	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 
 	messages := messagesOf(t, sub, r.topic)

@@ -73,7 +73,7 @@ func TestCloseDoesNotWaitForABrokerThatDoesNotAnswer(t *testing.T) {
 	config.OverwriteSaramaConfig.Metadata.Retry.Max = 0 // or the last attempt outlives the test
 
 	logger := watermill.NewCaptureLogger()
-	sub, err := kafka.NewSubscriber(config, logger)
+	sub, err := kafka.NewSubscriber(config, logger, kafka.WithPrefetch(256))
 	require.OK(t, err)
 
 	_, err = sub.Subscribe(context.Background(), tp.name)

@@ -288,6 +288,8 @@ func (tp *topic) config() wmkafka.SubscriberConfig {
 func (tp *topic) subscriber(config wmkafka.SubscriberConfig, opts ...kafka.SubscriberOption) *kafka.Subscriber {
 	tp.Helper()
 
+	opts = append([]kafka.SubscriberOption{kafka.WithPrefetch(256)}, opts...)
+
 	sub, err := kafka.NewSubscriber(config, watermill.NopLogger{}, opts...)
 	require.OK(tp, err)
 

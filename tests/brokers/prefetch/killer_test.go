@@ -45,7 +45,7 @@ type victim struct {
 
 func (v victim) subscriber() (initializingSubscriber, error) {
 	if v.Subscriber == "nats" {
-		return nats.NewSubscriber(natsConfig(v.Addr, natsgo.AckWait(3*time.Second), natsgo.MaxDeliver(victimDeliveryLimit+1)), nil)
+		return nats.NewSubscriber(natsConfig(v.Addr, natsgo.AckWait(3*time.Second), natsgo.MaxDeliver(victimDeliveryLimit+1)), nil, nats.WithPrefetch(256))
 	}
 
 	config := rabbitMQConfig(v.Addr)
@@ -54,7 +54,7 @@ func (v victim) subscriber() (initializingSubscriber, error) {
 	config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": victimDeliveryLimit}
 
 	if v.Subscriber == "rabbitmq" {
-		return amqp.NewSubscriber(config, nil)
+		return amqp.NewSubscriber(config, nil, amqp.WithPrefetch(256))
 	}
 
 	return wmamqp.NewSubscriber(config, watermill.NopLogger{})

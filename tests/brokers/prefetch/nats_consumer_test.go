@@ -219,7 +219,7 @@ func TestWhatWasOnItsWayAtTheEndIsGivenBack(t *testing.T) {
 		slow := config
 		slow.Unmarshaler = late{&wmnats.NATSMarshaler{}, passes}
 
-		sub, err := nats.NewSubscriber(slow, nil)
+		sub, err := nats.NewSubscriber(slow, nil, nats.WithPrefetch(256))
 		require.OK(t, err)
 
 		messages := messagesOf(t, sub, r.topic)
@@ -242,7 +242,7 @@ func TestWhatWasOnItsWayAtTheEndIsGivenBack(t *testing.T) {
 		require.OK(t, sub.Close())
 	}
 
-	sub, err := nats.NewSubscriber(config, nil)
+	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 
 	w := newWorkInMemory(t)
@@ -284,7 +284,7 @@ func TestWhatWasGivenBackJustBeforeTheEndIsStillReceived(t *testing.T) {
 		config := natsConfig(r.addr)
 		config.Unmarshaler = arrived
 
-		sub, err := nats.NewSubscriber(config, nil)
+		sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 		require.OK(t, err)
 		messagesOf(t, sub, r.topic)
 
@@ -314,7 +314,7 @@ func TestAfterARestartALargeBacklogIsThereAgainSoon(t *testing.T) {
 		config := natsConfig(r.addr, natsgo.MaxAckPending(published))
 		config.Unmarshaler = arrived
 
-		sub, err := nats.NewSubscriber(config, nil)
+		sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 		require.OK(t, err)
 
 		require.Eventually(t, "the server has time to answer", func() bool {

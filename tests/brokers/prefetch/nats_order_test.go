@@ -212,7 +212,7 @@ func TestANATSRedeliveryThatCrossesTheAckRepeatsTheMessage(t *testing.T) {
 	defer afterRedelivery()
 	defer afterAck()
 
-	sub, err := nats.NewSubscriber(config, nil)
+	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 
 	messages := messagesOf(t, sub, r.topic)

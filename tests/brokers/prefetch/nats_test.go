@@ -53,7 +53,7 @@ func TestAHandlerKeepsItsMessageAfterAckWaitWasLowered(t *testing.T) {
 	r := newRoute(t, "nats", address(t, "nats"))
 	js := r.jetStream(t)
 
-	sub, err := nats.NewSubscriber(natsConfig(r.addr, natsgo.AckWait(time.Minute)), nil)
+	sub, err := nats.NewSubscriber(natsConfig(r.addr, natsgo.AckWait(time.Minute)), nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, sub.Close()) })
 
@@ -123,7 +123,7 @@ func TestNakDelayKeepsItsMeaning(t *testing.T) {
 
 	var times []time.Time
 
-	sub, err := nats.NewSubscriber(config, nil)
+	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 	w.start(sub, r.topic, func(msg *message.Message) error {
 		if msg.UUID != "bad" {
@@ -227,7 +227,7 @@ func TestWhatWaitsBeyondTheWindowIsGivenBackAtTheEnd(t *testing.T) {
 		require.OK(t, require.Await(t, "the end of Close", closed))
 	}()
 
-	next, err := nats.NewSubscriber(config, nil)
+	next, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 
 	others := messagesOf(t, next, r.topic)
@@ -246,7 +246,7 @@ func TestAMessageThatIsInAHandlerIsNotDispatchedBesideIt(t *testing.T) {
 	config := natsConfig("nats://"+g.addr(), natsgo.AckWait(time.Second))
 	config.NatsOptions = append(slices.Clip(config.NatsOptions), natsgo.IgnoreDiscoveredServers())
 
-	sub, err := nats.NewSubscriber(config, nil)
+	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, sub.Close()) })
 

@@ -232,9 +232,10 @@ func TestTheChannelsQosIsThePrefetch(t *testing.T) {
 		opts       []inboxamqp.SubscriberOption
 		left       int
 	}{
-		"as the option says":                    {30, []inboxamqp.SubscriberOption{inboxamqp.WithPrefetch(20)}, 30},
-		"as the configuration says":             {40, nil, 10},
-		"256 with a ready-made configuration's": {1, nil, 0},
+		"as the option says":                  {30, []inboxamqp.SubscriberOption{inboxamqp.WithPrefetch(20)}, 30},
+		"as the configuration says":           {40, nil, 10},
+		"1 with a ready-made configuration's": {1, nil, 49},
+		"256 with a key":                      {1, []inboxamqp.SubscriberOption{inboxamqp.WithOrderingKey(keyOf)}, 0},
 	} {
 		config := rabbitMQConfig(r.addr)
 		config.Consume.Qos.PrefetchCount = test.configured
@@ -340,7 +341,7 @@ func TestAnAckAfterAReconnectGoesNowhere(t *testing.T) {
 		ReconnectionConfig: &amqp091.ReconnectionConfig{MaxRetryCount: 1, RetryInterval: time.Hour},
 	}}
 
-	sub, err := inboxamqp.NewSubscriber(config, nil)
+	sub, err := inboxamqp.NewSubscriber(config, nil, inboxamqp.WithPrefetch(256))
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, sub.Close()) })
 

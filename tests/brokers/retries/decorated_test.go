@@ -9,8 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -24,13 +22,13 @@ import (
 var patientNATS = nats.WithClientConfig(func(o *natsgo.Options) { o.Timeout = require.Patience })
 
 // storeDecorated runs a handler behind a Subscriber, with a decorator around the preset.
-func storeDecorated(t *testing.T, s *fixture.Service, preset message.Subscriber, topic string, opts ...inbox.SubscriberOption) {
+func storeDecorated(t *testing.T, s *fixture.Service, preset message.Subscriber, topic string) {
 	t.Helper()
 
 	decorated, err := message.MessageTransformSubscriberDecorator(func(*message.Message) {})(preset)
 	require.OK(t, err)
 
-	stored, err := s.Inbox.Subscriber("billing", decorated, opts...)
+	stored, err := s.Inbox.Subscriber("billing", decorated)
 	require.OK(t, err)
 
 	router := running.NewRouter(t)
@@ -72,42 +70,4 @@ func TestHealthSeesAPresetBehindADecorator(t *testing.T) {
 	awaitState("unready")
 	plugIn()
 	awaitState("healthy")
-}
-
-func TestASubscriberWarnsOfAnIgnoredOrderingKey(t *testing.T) {
-	t.Parallel()
-
-	for name, c := range map[string]struct {
-		server   string
-		opts     []inbox.SubscriberOption
-		warnings int
-	}{
-		"that the user has chosen":    {"nats", nil, 1},
-		"not with a key of its own":   {"nats", []inbox.SubscriberOption{inbox.WithOrderingKey(customerOf)}, 0},
-		"not with WithoutOrder":       {"nats", []inbox.SubscriberOption{inbox.WithoutOrder()}, 0},
-		"not for Kafka's record keys": {"kafka", nil, 0},
-	} {
-		if !servers.Included(t, c.server) {
-			continue
-		}
-
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-
-			topic := watermill.NewShortUUID()
-			db := testdb.OpenWithEffects(t, testdb.Default())
-			preset, publisher := connectKeyed(t, c.server, topic)
-			s := fixture.New(t, db)
-			storeDecorated(t, s, preset, topic, c.opts...)
-
-			for _, id := range []string{"e1", "e2"} {
-				msg := message.NewMessage(id, nil)
-				msg.Metadata.Set(kafka.MetadataRecordKey, "ann")
-				require.OK(t, publisher.Publish(topic, msg))
-			}
-
-			require.Eventually(t, "both events", func() bool { return len(db.Effects(t)) == 2 })
-			require.Equal(t, "warnings", s.Log.Count("without their preset's ordering key"), c.warnings)
-		})
-	}
 }

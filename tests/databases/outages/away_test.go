@@ -38,7 +38,7 @@ var limited = map[string]func(t *testing.T, topic string) (message.Publisher, me
 		t.Helper()
 
 		config := rabbitMQ(t)
-		sub, err := amqp.NewSubscriber(config, nil)
+		sub, err := amqp.NewSubscriber(config, nil, amqp.WithPrefetch(256))
 		require.OK(t, err)
 
 		return rabbitMQPublisher(t, config), sub
@@ -56,7 +56,7 @@ var limited = map[string]func(t *testing.T, topic string) (message.Publisher, me
 		t.Helper()
 
 		config := natsConfig(t, topic)
-		sub, err := nats.NewSubscriber(config, nil)
+		sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 		require.OK(t, err)
 
 		return natsPublisher(t, config.URL), sub

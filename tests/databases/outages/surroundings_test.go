@@ -180,7 +180,8 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 			require.OK(t, err)
 
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
-			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(3), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
+			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(3), inbox.WithConcurrency(16),
+				inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
 			require.OK(t, err)
 
 			s.run(t, "billing", sub)

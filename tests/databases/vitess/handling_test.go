@@ -128,7 +128,7 @@ func TestSlowHandlersKeepTheirLeases(t *testing.T) {
 	t.Parallel()
 
 	s, broker := newService(t, shop, "integer"), running.NewBroker()
-	subscriber, err := s.ib.Subscriber("billing", broker, inbox.WithLease(6*time.Second))
+	subscriber, err := s.ib.Subscriber("billing", broker, inbox.WithLease(6*time.Second), inbox.WithConcurrency(2))
 	require.OK(t, err)
 	messages, err := subscriber.Subscribe(t.Context(), "orders")
 	require.OK(t, err)

@@ -120,7 +120,7 @@ func runService(s spec) error {
 			backoff := inbox.WithBackoff(15*time.Second, 15*time.Second)
 			must(ib.AddConsumerHandler(router, name, topic, subscriber, handle, inbox.WithoutOrder(), backoff))
 		case underSubscriber:
-			stored := must(ib.Subscriber(name, subscriber, inbox.WithHandlerTimeout(5*time.Minute)))
+			stored := must(ib.Subscriber(name, subscriber, inbox.WithHandlerTimeout(5*time.Minute), inbox.WithConcurrency(16)))
 			router.AddConsumerHandler(name, topic, stored, handle).AddMiddleware(ib.Middleware)
 		}
 	}

@@ -37,7 +37,7 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 	}, {
 		name:    "an ordering key for a handler that loads and saves",
 		page:    "docs/store-then-process.md",
-		quotes:  []string{"A handler that loads a row and saves it needs such a key"},
+		quotes:  []string{"a handler that loads a row and saves it needs such a key"},
 		run:     func(t *testing.T, s *shop) string { return loadAndSave{hasKey: s.follows}.run(t, s) },
 		problem: "counted 1 of 2",
 		want:    "counted 2 of 2",

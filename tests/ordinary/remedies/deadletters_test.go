@@ -363,9 +363,15 @@ func TestDeadLetters(t *testing.T) {
 		problem: "out of order",
 		want:    allOnce,
 	}, {
-		name:   "running one call at a time",
+		name:   "running retries beside new messages",
 		page:   "docs/dead-letters.md",
-		quotes: []string{"or run one call at a time"},
+		quotes: []string{"If the handler is safe for concurrent use, pass `WithConcurrency(16)`."},
+		run:    retryUntilALaterOrder,
+		want:   "the later order has run beside the retry",
+	}, {
+		name:   "giving all messages of AddHandler one key",
+		page:   "docs/order.md",
+		quotes: []string{"return the same non-empty key for every message"},
 		run: func(_ *testing.T, s *shop) string {
 			calls := &callsByKey{shop: s, keyOf: func(*message.Message) string { return "all" }}
 
@@ -377,6 +383,41 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: allOnce,
 	}})
+}
+
+// retryUntilALaterOrder has a retry that ends only after the call for a later order has begun.
+func retryUntilALaterOrder(t *testing.T, s *shop) string {
+	retrying, later := make(chan struct{}), make(chan struct{})
+
+	// SQLite runs one transaction at a time, so the calls meet in a middleware.
+	s.open()
+	s.middlewares = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			switch attempt, _ := inbox.AttemptFromContext(msg.Context()); {
+			case numberOf(msg) == 1:
+				close(later)
+			case attempt.Number == 1:
+				return nil, errOrderZero
+			default:
+				close(retrying)
+				<-later
+			}
+
+			return h(msg)
+		}
+	}}
+
+	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.charge, s.retryOptions(inbox.WithConcurrency(16))...)
+	require.OK(t, err)
+	s.expected = []string{"overtaken"}
+	s.run()
+
+	s.deliver(newOrder(0))
+	require.Await(t, "the retry", retrying)
+	s.deliver(newOrder(1))
+	require.Eventually(t, "both orders", func() bool { return len(s.db.Effects(t)) == 2 })
+
+	return "the later order has run beside the retry"
 }
 
 var errOrderZero = errors.New("order 0 is invalid")

@@ -6,7 +6,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -39,7 +38,7 @@ func TestOrderOnAPreset(t *testing.T) {
 	}, {
 		name:    "a key under Subscriber",
 		page:    "docs/order.md",
-		quotes:  []string{"Give the preset the key, and pass `inbox.WithOrderingKey`."},
+		quotes:  []string{"Pass `inbox.WithOrderingKey`. | Give the preset the key."},
 		run:     orderPresetUnderSubscriber,
 		problem: "out of order",
 		want:    allOnce,
@@ -65,12 +64,7 @@ func orderPresetUnderSubscriber(t *testing.T, s *shop) string {
 	return s.dayOnNATS(func(topic string, preset message.Subscriber, h message.NoPublishHandlerFunc) {
 		s.skipRetryingMiddlewares()
 
-		opts := s.retryOptions()
-		if s.follows {
-			opts = append(opts, inbox.WithOrderingKey(orderingAccount))
-		}
-
-		stored, err := s.ib.Subscriber("billing", preset, opts...)
+		stored, err := s.ib.Subscriber("billing", preset, s.retryOptions()...)
 		require.OK(t, err)
 		s.router.AddConsumerHandler("billing", topic, stored, h)
 	})

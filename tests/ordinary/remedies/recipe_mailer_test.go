@@ -14,7 +14,7 @@ func addMailer(router *message.Router, ib *inbox.Inbox, orders message.Subscribe
 	router.AddMiddleware(inbox.FailuresOnly(nil), inbox.RecordErrors, inbox.PlainOnly(ib.Middleware)) // instead of the guide's line
 	router.AddPlugin(ib.Plugin)
 
-	stored, err := ib.Subscriber("mailer", orders)
+	stored, err := ib.Subscriber("mailer", orders, inbox.WithConcurrency(16))
 	if err != nil {
 		return err
 	}

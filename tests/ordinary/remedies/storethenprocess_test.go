@@ -264,7 +264,7 @@ func (s *shop) openForSlowHandler(opts ...inbox.Option) {
 func (s *shop) addSlowHandler(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) *message.Handler {
 	s.t.Helper()
 
-	opts = append(s.retryOptions(), opts...)
+	opts = append(s.retryOptions(inbox.WithConcurrency(16)), opts...)
 	sub, err := s.ib.Subscriber("billing", s.source, opts...)
 	require.OK(s.t, err)
 

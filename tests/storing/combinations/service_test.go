@@ -90,6 +90,9 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	s.router.AddMiddleware(before(s.passGate))
 
 	opts := []inbox.Option{inbox.WithHooks(s.hooks())}
+	if w.mode == storeOnFailure {
+		opts = append(opts, inbox.WithoutWarnings("overtaken", "pause-without-order")) // a serial start lacks WithoutOrder
+	}
 
 	for _, f := range w.features {
 		switch {
@@ -143,15 +146,55 @@ func (s *service) hooks() inbox.Hooks {
 	}
 }
 
+// asksForConcurrency reports whether the current start has WithConcurrency. The other starts have the default.
+func (s *service) asksForConcurrency() bool { return s.starts%2 == 0 }
+
+// isSerial reports whether no option of the current start lets stored messages run beside other messages.
+func (s *service) isSerial() bool {
+	hasKeys := s.mode.isOrdered() || s.has(keyedBroker)
+
+	return s.mode != ordinary && !s.asksForConcurrency() && !hasKeys && !s.has(batching)
+}
+
+// refuseOverlap fails the test if a stored message runs beside another message although the service is serial. The
+// model's broker delivers concurrently, so direct messages may overlap.
+func (s *service) refuseOverlap(t *testing.T, h message.HandlerFunc) message.HandlerFunc {
+	t.Helper()
+
+	if !s.isSerial() || s.has(timeout) || s.has(ownAck) { // such calls go on after the end of their attempt
+		return h
+	}
+
+	var calls sync.RWMutex
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		lock, unlock := calls.TryRLock, calls.RUnlock
+		if a, _ := inbox.AttemptFromContext(msg.Context()); a.Number > 1 || !s.mode.isDirect() {
+			lock, unlock = calls.TryLock, calls.Unlock
+		}
+
+		if lock() {
+			defer unlock()
+		} else {
+			t.Errorf("%s runs beside another message", msg.UUID)
+		}
+
+		return h(msg)
+	}
+}
+
 // subscriberOptions differ for each start.
 func (s *service) subscriberOptions() []inbox.SubscriberOption {
-	opts := []inbox.SubscriberOption{
-		inbox.WithMaxAttempts(maxAttempts), inbox.WithBackoff(time.Hour, time.Hour), inbox.WithConcurrency(16 + s.starts),
+	opts := []inbox.SubscriberOption{inbox.WithMaxAttempts(maxAttempts), inbox.WithBackoff(time.Hour, time.Hour)}
+	if s.asksForConcurrency() {
+		opts = append(opts, inbox.WithConcurrency(16+s.starts))
 	}
 
 	switch s.mode {
 	case storeOnFailure:
-		opts = append(opts, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
+		if opts = append(opts, inbox.WithStoreOnFailure()); !s.isSerial() {
+			opts = append(opts, inbox.WithoutOrder())
+		}
 	case holdKeys:
 		if opts = append(opts, inbox.WithStoreOnFailure()); !s.has(keyedBroker) {
 			opts = append(opts, inbox.WithOrderingKey(customerOf))
@@ -183,7 +226,7 @@ func (s *service) startHandler(t *testing.T) {
 
 	s.broker, s.starts = &broker{Keyed: ordering.Keyed(s.has(keyedBroker))}, s.starts+1
 
-	sub, h, err := s.connect(s.newHandler())
+	sub, h, err := s.connect(s.refuseOverlap(t, s.newHandler()))
 	require.OK(t, err)
 
 	var handler *message.Handler

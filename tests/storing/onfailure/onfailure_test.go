@@ -120,7 +120,7 @@ func (s *station) start(t *testing.T) {
 func (s *station) startOn(t *testing.T, broker message.Subscriber) {
 	t.Helper()
 
-	opts := append([]inbox.SubscriberOption{inbox.WithBackoff(time.Millisecond, 20*time.Millisecond)}, s.opts...)
+	opts := append([]inbox.SubscriberOption{inbox.WithBackoff(time.Millisecond, 20*time.Millisecond), inbox.WithConcurrency(16)}, s.opts...)
 	if !s.stores {
 		opts = append(opts, inbox.WithStoreOnFailure())
 	}

@@ -43,7 +43,7 @@ func serveBehind(
 	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
 
 	s := &invoicingRouter{broker: newBroker(), invoices: running.Collect(t, pubsub, "invoices")}
-	sub, err := subscribed.Subscriber(billing, s.broker, opts...)
+	sub, err := subscribed.Subscriber(billing, s.broker, append([]inbox.SubscriberOption{inbox.WithConcurrency(16)}, opts...)...)
 	require.OK(t, err)
 
 	router := running.NewRouter(t)

@@ -41,12 +41,12 @@ type process struct {
 	inHand []*message.Message
 }
 
-// start subscribes to a broker of its own.
+// start subscribes to a broker of its own, and holds up to 16 messages unless opts say otherwise.
 func start(t testing.TB, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *process {
 	t.Helper()
 
 	b := newBroker()
-	sub, err := ib.Subscriber(billing, b, opts...)
+	sub, err := ib.Subscriber(billing, b, append([]inbox.SubscriberOption{inbox.WithConcurrency(16)}, opts...)...)
 	require.OK(t, err)
 
 	return subscribed(t, &process{Inbox: ib, broker: b, subscriber: sub})

@@ -5,6 +5,7 @@ package worker
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -139,9 +140,7 @@ func run(set settings, log watermill.LoggerAdapter) error {
 
 func subscribe(ib *inbox.Inbox, consumer string, set settings, log watermill.LoggerAdapter) (message.Subscriber, error) {
 	opts := []inbox.SubscriberOption{inbox.WithBackoff(50*time.Millisecond, time.Second), inbox.WithIngest(set.ingest)}
-	if set.concurrency > 0 {
-		opts = append(opts, inbox.WithConcurrency(set.concurrency))
-	}
+	opts = append(opts, inbox.WithConcurrency(cmp.Or(set.concurrency, 16)))
 
 	if set.lease > 0 {
 		opts = append(opts, inbox.WithLease(set.lease))
