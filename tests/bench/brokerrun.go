@@ -147,7 +147,13 @@ func (r *brokerRun) start(ctx context.Context) (stop func() error, err error) {
 	}
 
 	for i, sub := range subscribers {
-		router.AddConsumerHandler(fmt.Sprint("billing", i), r.topic, sub, r.handler())
+		name := fmt.Sprint("billing", i)
+
+		if r.mode != addedHandler {
+			router.AddConsumerHandler(name, r.topic, sub, r.handler())
+		} else if _, err := ib.AddConsumerHandler(router, name, r.topic, sub, r.handler(), r.handlerOpts...); err != nil {
+			return nil, err
+		}
 	}
 
 	ended := make(chan error, 1)
@@ -160,7 +166,7 @@ func (r *brokerRun) start(ctx context.Context) (stop func() error, err error) {
 // hooks count completed events if the inbox knows best when an event is completed.
 func (r *brokerRun) hooks() inbox.Hooks {
 	switch r.mode {
-	case sameTransaction, storeInTx, together:
+	case sameTransaction, addedHandler, storeInTx, together:
 		return inbox.Hooks{Processed: func(_ context.Context, ev inbox.Event) { r.pending.done(ev.ID) }}
 	case storeOnly:
 		return inbox.Hooks{Timed: func(s inbox.Step) {
@@ -177,7 +183,7 @@ func (r *brokerRun) hooks() inbox.Hooks {
 
 func (r *brokerRun) handler() message.NoPublishHandlerFunc {
 	switch r.mode {
-	case sameTransaction:
+	case sameTransaction, addedHandler:
 		return func(msg *message.Message) error {
 			tx, _ := inbox.TxFromContext(msg.Context())
 
@@ -210,6 +216,10 @@ func (r *brokerRun) subscribers(ib *inbox.Inbox) (subs []message.Subscriber, err
 		open = r.prefetching
 	}
 
+	if r.open != nil {
+		open = r.open
+	}
+
 	n := 1
 	if several && r.mode != storeInTx {
 		n = r.width
@@ -227,7 +237,9 @@ func (r *brokerRun) subscribers(ib *inbox.Inbox) (subs []message.Subscriber, err
 				ingest = r.width
 			}
 
-			sub, err = ib.Subscriber(consumer, sub, inbox.WithIngest(ingest), inbox.WithConcurrency(inboxConcurrency))
+			opts := []inbox.SubscriberOption{inbox.WithIngest(ingest), inbox.WithConcurrency(inboxConcurrency)}
+
+			sub, err = ib.Subscriber(consumer, sub, append(opts, r.handlerOpts...)...)
 			if err != nil {
 				return nil, err
 			}
@@ -251,7 +263,7 @@ func (r *brokerRun) storeAll(ctx context.Context, ib *inbox.Inbox) (stop func() 
 		ingest = r.width
 	}
 
-	stored, err := ib.Subscriber(consumer, sub, inbox.WithIngest(ingest))
+	stored, err := ib.Subscriber(consumer, sub, inbox.WithIngest(ingest), inbox.WithConcurrency(16))
 	if err != nil {
 		return nil, err
 	}

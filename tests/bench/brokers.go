@@ -45,6 +45,9 @@ type contestant struct {
 	mode       mode
 	charge     func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error // for together
 	opts       []inbox.Option
+
+	open        opener                   // replaces the subscriber that prefetched chooses
+	handlerOpts []inbox.SubscriberOption // for storeInTx and addedHandler
 }
 
 type mode int
@@ -54,6 +57,7 @@ const (
 	sameTransaction
 	storeOnly
 	storeInTx
+	addedHandler  // under Inbox.AddConsumerHandler
 	together      // a handler for many messages, in the same transaction
 	databaseAlone // without a broker
 )

@@ -25,6 +25,7 @@
 //   - steady: full tables on PostgreSQL and MariaDB with small buffer pools, with random and time-ordered ids
 //   - vacuum: how settings of autovacuum affect the table of stored messages, with a backlog of -rows
 //   - brokers: handlers behind Kafka, RabbitMQ and NATS
+//   - serial: one call at a time behind the same brokers, and the options that ask for more
 //   - many: handlers for many messages at once, behind the same brokers
 //
 // The speed of a shared machine changes over time. So in each round, all variants run one after another, in an order
@@ -79,6 +80,7 @@ var groups = []benchGroup{
 	{"steady", steady},
 	{"vacuum", vacuum},
 	{"brokers", brokers},
+	{"serial", serial},
 	{"many", many},
 }
 

@@ -27,6 +27,8 @@ type brokerRoute struct {
 	initialize  func(topic string) error
 	plain       func(topic string) (message.Subscriber, error)
 	prefetching func(topic string) (message.Subscriber, error)
+
+	withPrefetch func(n int) opener // the subscriber of brokers/ with only that option, or without options for 0
 }
 
 func (r *brokerRoute) String() string {
@@ -77,6 +79,11 @@ func kafkaRoute(addr string, partitions int) (r *brokerRoute, err error) {
 	r.prefetching = func(topic string) (message.Subscriber, error) {
 		return kafka.NewSubscriber(config(topic), watermill.NopLogger{}, kafka.WithPrefetch(prefetch), kafka.WithOrderingKey(unordered))
 	}
+	r.withPrefetch = func(n int) opener {
+		return func(topic string) (message.Subscriber, error) {
+			return kafka.NewSubscriber(config(topic), watermill.NopLogger{}, prefetchOption(kafka.WithPrefetch, n)...)
+		}
+	}
 	r.initialize = func(topic string) error {
 		sub, err := wmkafka.NewSubscriber(config(topic), watermill.NopLogger{})
 		if err != nil {
@@ -101,6 +108,11 @@ func rabbitMQRoute(addr string, subscriptions int) (r *brokerRoute, err error) {
 	r.plain = func(string) (message.Subscriber, error) { return wmamqp.NewSubscriber(config, watermill.NopLogger{}) }
 	r.prefetching = func(string) (message.Subscriber, error) {
 		return amqp.NewSubscriber(config, watermill.NopLogger{}, amqp.WithPrefetch(prefetch/subscriptions), amqp.WithOrderingKey(unordered))
+	}
+	r.withPrefetch = func(n int) opener {
+		return func(string) (message.Subscriber, error) {
+			return amqp.NewSubscriber(config, watermill.NopLogger{}, prefetchOption(amqp.WithPrefetch, n)...)
+		}
 	}
 	r.initialize = func(topic string) error {
 		sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
@@ -136,6 +148,11 @@ func natsRoute(addr string, subscriptions int) (r *brokerRoute, err error) {
 	r.prefetching = func(topic string) (message.Subscriber, error) {
 		return nats.NewSubscriber(config(topic, 2*prefetch), watermill.NopLogger{},
 			nats.WithPrefetch(prefetch), nats.WithOrderingKey(unordered))
+	}
+	r.withPrefetch = func(n int) opener {
+		return func(topic string) (message.Subscriber, error) {
+			return nats.NewSubscriber(config(topic, prefetch), watermill.NopLogger{}, prefetchOption(nats.WithPrefetch, n)...)
+		}
 	}
 	r.initialize = func(topic string) error {
 		sub, err := wmnats.NewSubscriber(config(topic, prefetch), watermill.NopLogger{})
