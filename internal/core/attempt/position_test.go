@@ -17,8 +17,8 @@ func (*fakeMember) Abort()     {}
 // subscriberSource stands for a subscriber of the inbox.
 type subscriberSource struct{ Source }
 
-// routed returns ctx as a router passes it to a handler.
-func routed(t *testing.T, ctx context.Context, handler, topic string) (got context.Context) {
+// fromRouter returns ctx as a router passes it to a handler.
+func fromRouter(t *testing.T, ctx context.Context, handler, topic string) (got context.Context) {
 	t.Helper()
 
 	messages := make(chan *message.Message, 1)
@@ -51,7 +51,7 @@ func TestFrom(t *testing.T) {
 	var (
 		a             = New(Setup{Source: subscriberSource{}}, State{})
 		first, second = &fakeMember{"first"}, &fakeMember{"second"}
-		front         = routed(t, a.DispatchContext(t.Context(), "orders", "billing"), "any name", "orders")
+		front         = fromRouter(t, a.DispatchContext(t.Context(), "orders", "billing"), "any name", "orders")
 		call          = a.CallContext(front, first, nil)
 	)
 
@@ -68,8 +68,8 @@ func TestFrom(t *testing.T) {
 		"an earlier call keeps its transaction":   {call, a, first, true},
 		"detached":                                {Detach(call), a, nil, true},
 		"a published message":                     {Leave(call), a, nil, false},
-		"passed on to another topic":              {ctx: routed(t, front, "mailer", "invoices")},
-		"passed on to another handler of a topic": {ctx: routed(t, call, "mailer", "orders")},
+		"passed on to another topic":              {ctx: fromRouter(t, front, "mailer", "invoices")},
+		"passed on to another handler of a topic": {ctx: fromRouter(t, call, "mailer", "orders")},
 		"with the values of a finished call":      {KeepValues(front, call), a, second, true},
 	} {
 		p := From(c.ctx)
@@ -80,7 +80,7 @@ func TestFrom(t *testing.T) {
 
 	isFirstCall := func(p *Position) bool { return p.Call == first }
 
-	if passedOn := From(routed(t, call, "mailer", "invoices")); passedOn.Origin(isFirstCall) == nil || passedOn.Enclosing(isFirstCall) != nil {
+	if passedOn := From(fromRouter(t, call, "mailer", "invoices")); passedOn.Origin(isFirstCall) == nil || passedOn.Enclosing(isFirstCall) != nil {
 		t.Error("a context that was passed on must keep its origin, and must not be enclosed by it")
 	}
 }

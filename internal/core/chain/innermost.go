@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"errors"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -30,8 +31,15 @@ type observerKey struct{}
 
 var errPanicked = errors.New("inbox: the handler has panicked")
 
+// failedCall is a call of the handler whose work is not undone.
+type failedCall struct {
+	payload []byte
+	err     error
+}
+
 // callUnlessFailed calls a handler inside the transaction. If a middleware repeats a failed call whose work was not
-// undone, it gets that call's error again, so the whole attempt fails instead of committing the work twice.
+// undone, it gets that call's error again, and the whole attempt fails instead of committing the work twice. A
+// middleware that goes on after a success or with another payload repeats nothing: it handles the message's parts.
 func (o *observer) callUnlessFailed(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
 	isAnotherMessage := msg != o.msg // a part of the message, or a message that an in-memory Pub/Sub has passed on
 	if isAnotherMessage || o.isInCall.Swap(true) {
@@ -39,8 +47,10 @@ func (o *observer) callUnlessFailed(h message.HandlerFunc, msg *message.Message)
 	}
 	defer o.isInCall.Store(false)
 
-	if failure := o.failure.Load(); failure != nil {
-		return nil, *failure
+	if failure := o.failure.Load(); failure != nil && bytes.Equal(failure.payload, msg.Payload) {
+		o.abort(failure.err)
+
+		return nil, failure.err
 	}
 
 	var outputs []*message.Message
@@ -48,15 +58,26 @@ func (o *observer) callUnlessFailed(h message.HandlerFunc, msg *message.Message)
 	err := errPanicked
 
 	defer func() {
-		if err != nil && o.member.HasWork() {
-			failure := err
-			o.failure.Store(&failure)
+		switch {
+		case err == nil:
+			o.hasSucceeded.Store(true)
+			o.failure.Store(nil)
+		case o.member.HasWork() && !o.hasSucceeded.Load():
+			o.failure.Store(&failedCall{payload: bytes.Clone(msg.Payload), err: err})
 		}
 	}()
 
 	outputs, err = h(msg)
 
 	return outputs, err
+}
+
+// abort fails the attempt even if a middleware hides the error. A PoisonQueue inside still takes the message.
+func (o *observer) abort(err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.repeated = err
 }
 
 // callStored calls a handler of inbox.Subscriber that has no transaction around it. The handler gets a stand-in for the
@@ -70,6 +91,9 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 	ctx := msg.Context()
 	standIn := message.NewMessageWithContext(ctx, msg.UUID, msg.Payload)
 	standIn.Metadata = msg.Metadata
+	a.StandIn.Store(standIn)
+
+	hasSucceeded := false
 
 	defer func() {
 		if standIn.Context() != ctx { // the middlewares in front may read the values that the handler has set
@@ -80,13 +104,20 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 			msg.Nack()
 		}
 
-		standIn.Ack() // a goroutine of the handler may be waiting for an answer
+		// A goroutine of the handler may be waiting for an answer.
+		if hasSucceeded {
+			standIn.Ack()
+		} else {
+			standIn.Nack()
+		}
 	}()
 
 	outputs, err := h(standIn)
 	if refusal := a.State().Refusal; refusal != nil && err == nil {
 		return nil, refusal
 	}
+
+	hasSucceeded = err == nil
 
 	return outputs, err
 }

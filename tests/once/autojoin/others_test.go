@@ -93,7 +93,7 @@ func TestTheWorkOfOthersStaysOutside(t *testing.T) {
 func TestAutoInitializeSchemaOnMySQL(t *testing.T) {
 	t.Parallel()
 
-	for name, onPool := range map[string]bool{"loses the rest of a failed event": false, "needs the pool": true} {
+	for name, onPool := range map[string]bool{"repeats a failed event on ib.DB()": false, "repeats a failed event on the pool": true} {
 		on(t, []testdb.Engine{testdb.MySQL}, name, func(t *testing.T, s *service) {
 			db := s.joined
 			if onPool {
@@ -114,7 +114,7 @@ func TestAutoInitializeSchemaOnMySQL(t *testing.T) {
 
 			require.Equal(t, "the first attempt fails", deliver(func() error { return errFailed }) != nil, true)
 			require.OK(t, deliver(func() error { return s.write("the rest") }))
-			require.Equal(t, "the rest is written", s.Effects(t)["the rest"] == 1, onPool)
+			require.Equal(t, "writes of the rest", s.Effects(t)["the rest"], 1)
 		})
 	}
 }

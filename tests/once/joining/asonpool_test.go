@@ -238,4 +238,16 @@ func TestAnImplicitCommit(t *testing.T) {
 			s.requireWarnings(t, "has lost the rest", 0)
 		})
 	}
+
+	inBothModes(t, []testdb.Engine{testdb.MySQL}, "lets a repository's transaction commit", func(t *testing.T, s *service) {
+		rebuild := func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error {
+				return cmp.Or(s.writeWith(ctx, tx, "old"), errorOf(tx.ExecContext(ctx, "TRUNCATE "+s.Table("effects"))), s.writeWith(ctx, tx, "rebuilt"))
+			})
+		}
+
+		s.requireOnPool(t, rebuild, "rebuilt")
+		require.OK(t, errors.Join(s.redeliver(rebuild, func(ctx context.Context) error { return s.write(ctx, "duplicate") })...))
+		s.RequireOnce(t, "rebuilt")
+	})
 }
