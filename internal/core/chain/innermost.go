@@ -19,7 +19,7 @@ func Innermost(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		// A handler of inbox.AddHandler has its transaction further inside.
-		if a := attempt.From(msg.Context()).Attempt; a != nil && a.IsDispatched() && !a.State().Wrapped {
+		if a := attempt.From(msg.Context()).Attempt; a != nil && a.IsDispatched() && !a.State().Wrapped && a.Original(msg) == msg {
 			return callStored(h, msg, a)
 		}
 
@@ -91,7 +91,7 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 	ctx := msg.Context()
 	standIn := message.NewMessageWithContext(ctx, msg.UUID, msg.Payload)
 	standIn.Metadata = msg.Metadata
-	a.StandIn.Store(standIn)
+	a.NoteStandIn(standIn, msg)
 
 	hasSucceeded := false
 
@@ -120,4 +120,26 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 	hasSucceeded = err == nil
 
 	return outputs, err
+}
+
+// WithoutStandIn returns the inbox's middleware for the message itself, whose ack says that the router has published
+// the returned messages. The middleware can get the stand-in of [Innermost] if its handler was added to a running
+// router, because the handler's own middlewares then come last.
+func WithoutStandIn(middleware message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		a := attempt.From(msg.Context()).Attempt
+		if a == nil || a.Original(msg) == msg {
+			return middleware(msg)
+		}
+
+		original := a.Original(msg)
+		original.UUID = msg.UUID
+		original.Metadata = msg.Metadata
+		original.Payload = msg.Payload
+		original.SetContext(msg.Context())
+
+		defer func() { msg.SetContext(original.Context()) }()
+
+		return middleware(original)
+	}
 }

@@ -1,0 +1,31 @@
+package attempt
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+)
+
+// standIn is the message that a subscriber's handler gets instead of the dispatched message, if it has no transaction.
+type standIn struct{ message, original *message.Message }
+
+// NoteStandIn records the stand-in of the handler's latest call.
+func (a *Attempt) NoteStandIn(msg, original *message.Message) {
+	a.standIn.Store(&standIn{message: msg, original: original})
+}
+
+// Original returns the message for which msg stands in, or else msg.
+func (a *Attempt) Original(msg *message.Message) *message.Message {
+	if s := a.standIn.Load(); s != nil && s.message == msg {
+		return s.original
+	}
+
+	return msg
+}
+
+// IsStandInNacked reports whether the handler has nacked the stand-in of its latest call.
+func (a *Attempt) IsStandInNacked() bool {
+	s := a.standIn.Load()
+
+	return s != nil && routed.IsNacked(s.message)
+}
