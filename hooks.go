@@ -22,8 +22,8 @@ type Hooks struct {
 	// Duplicate is called when an event is delivered that was processed before, or stored before by a subscriber.
 	Duplicate func(ctx context.Context, ev Event)
 	// Collision is called in addition to Duplicate if the duplicate's payload differs from the first delivery's. Either
-	// two events share an id, and the second is not handled, or the producer changes the payload when it publishes an
-	// event again. See [WithCollisionDeadLetters].
+	// two events share an id, or the producer changes the payload when it publishes an event again. The message is not
+	// handled, but kept as a collision letter; see [Inbox.RequeueCollisions] and [WithoutCollisionDeadLetters].
 	Collision func(ctx context.Context, ev Event)
 	// Failed is called when an attempt has failed, even if Watermill's Retry then repeats it. The cause
 	// may be the handler's error or panic, an event in flight elsewhere, or the database. It is not called for
@@ -36,7 +36,7 @@ type Hooks struct {
 	// all causes, see https://github.com/watermill-inbox/inbox/blob/main/docs/how-it-works.md#why-a-handler-runs-again
 	Retried func(ctx context.Context, ev Event, err error)
 	// Dead is called when a message has become a dead letter, with the error of its last attempt. See
-	// [WithMaxAttempts].
+	// [WithMaxAttempts]. It is not called for a collision letter.
 	Dead func(ctx context.Context, ev Event, err error)
 	// LeaseLost is called when a worker loses the lease of a stored message that is being handled, because the lease
 	// could not be renewed in time. The handler's context is cancelled, and another worker may get the message.

@@ -170,6 +170,9 @@ type Entry struct {
 	// Rejected reports that the event became a dead letter with attempts remaining: its handler called [Reject], or it
 	// could not be handled at all, for example without an event id.
 	Rejected bool
+	// Collision reports that the dead letter is a collision letter: a duplicate with another payload, which
+	// [Inbox.Requeue] skips. See [Inbox.RequeueCollisions]. It is false for a letter of [WithCollisionDeadLetters].
+	Collision bool
 	// LastError is the last error that the middleware, [InTx] or [RecordErrors] saw, printable and up to 2,000 bytes
 	// long. Other errors that a handler returns are only known to the router.
 	LastError string
@@ -309,6 +312,7 @@ func entryOf(row operator.Entry) Entry {
 		DeadAt:           row.DeadAt,
 		Attempts:         row.Attempts,
 		Rejected:         row.Rejected,
+		Collision:        row.IsCollision(),
 		LastError:        row.LastError,
 		Message:          row.Message,
 		Blocking:         row.Blocking,

@@ -29,7 +29,7 @@ const (
 	CurrentIdentity Relation = " (current identity)"
 	// FormerIdentity leads from the current key to the placeholder, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
-	// Collision leads to the dead letter of a duplicate with another payload, see inbox.WithCollisionDeadLetters.
+	// Collision leads to the dead letter of a duplicate with another payload, see inbox.Inbox.RequeueCollisions.
 	Collision Relation = " (collision)"
 	// PoisonCopy leads to the record that keeps a dead letter's copy until it is published, see inbox.WithPoisonQueue.
 	PoisonCopy Relation = " (poison copy)"
@@ -99,6 +99,15 @@ func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
 //   - An old process has written it. It has handled or stored the event, so the event is a duplicate.
 //   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old
 //     processes skip the event, and means nothing to new processes: several events may have the same former identity.
+
+// Keys returns the event's key and, if it has a former identity, the key of that identity.
+func (e Event) Keys() []identity.Key {
+	if e.Former == nil {
+		return []identity.Key{e.Key}
+	}
+
+	return []identity.Key{e.Key, e.Former.Key}
+}
 
 // MarkFormer turns the record of an event's former identity into a placeholder. The transaction must have claimed that
 // record.

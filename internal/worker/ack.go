@@ -29,13 +29,10 @@ func (s *subscription) ackStored(a queue.Arrival) {
 func (s *subscription) ackUnstored(d *delivery) { s.ack(d.arrived, d.Event, d.State().Collides) }
 
 // ack acks a broker's message. collides says that its event is on record with another payload. ack then reports the
-// collision first and, with Settings.KeepCollisions, stores the message as a dead letter. If that fails, it nacks.
+// collision first, and stores the message as a dead letter. If that fails, it nacks.
 func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) {
 	if collides {
 		s.host.Hooks.Collision(msg.Context(), ev.Event)
-	}
-
-	if collides && s.settings.KeepCollisions {
 		s.answer(msg, s.keepCollision(msg, ev))
 	} else {
 		msg.Ack()

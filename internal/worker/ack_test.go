@@ -72,6 +72,8 @@ func TestAnOversizeMessageDoesNotCountAsStored(t *testing.T) {
 		t.Errorf("storing a failed message returned %v", err)
 	}
 
+	s.settings.KeepCollisions = true
+
 	if err := s.keepCollision(msg, store.Event{}); !errors.As(err, new(oversizeError)) {
 		t.Errorf("storing a collision returned %v", err)
 	}

@@ -4,54 +4,153 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
+	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// keepCollision stores a message that has the id of a recorded event, but another payload, as a dead letter. The dead
-// letter's id depends on the payload, so that redeliveries of the message are duplicates. The id decides the key: do
-// not change its form. The dead letter gets no poison copy, which would announce the first event as failed.
-func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
-	if err := s.sizeLimit.check(msg); err != nil {
-		return err
-	}
+// collision is a message that has the id of a recorded event, but another payload. Its letter gets no poison copy,
+// which would announce the recorded event as failed.
+type collision struct {
+	event  store.Event
+	letter queue.Arrival
+	topic  string
 
+	isOtherEvent bool // the user has said so with Settings.KeepCollisions, so the letter is an ordinary dead letter
+}
+
+// newCollision gives the letter the last error why. The letter's id depends on the payload, so that redeliveries of the
+// message are duplicates. The id decides the key: do not change its form.
+func newCollision(topic string, msg *message.Message, ev store.Event, why error) collision {
 	hash := sha256.Sum256(msg.Payload)
 	letter := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
 	letter.ID += "#" + hex.EncodeToString(hash[:8])
 	letter.Key = identity.KeyOf(letter.Event)
 
-	if err := s.addDeadLetter(queue.Arrival{Event: letter, Message: msg, Refused: report.ErrCollision}); err != nil {
+	return collision{event: ev, letter: queue.Arrival{Event: letter, Message: msg, Refused: why}, topic: topic}
+}
+
+// KeepCollision stores the collision letter of a call that no subscriber has dispatched.
+func (w *Workers) KeepCollision(call *process.Call) error {
+	topic := message.SubscribeTopicFromCtx(call.Context)
+	c := newCollision(topic, call.Message, call.Event, operator.ErrMiddlewareCollision)
+
+	// A shutdown lets a running statement finish, because a poison queue could take a message that fails.
+	return w.host.keepLetter(call.Context, context.WithoutCancel(call.Context), c)
+}
+
+// keepCollision stores the collision letter of a broker's message or, with Settings.KeepCollisions, its dead letter.
+func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
+	if !s.settings.KeepCollisions {
+		c := newCollision(s.topic, msg, ev, operator.ErrSubscriberCollision)
+
+		return s.host.keepLetter(s.life.receiving, s.life.messages, c)
+	}
+
+	if err := s.sizeLimit.check(msg); err != nil {
 		return err
 	}
 
-	return s.linkCollision(ev, letter.Key)
+	c := newCollision(s.topic, msg, ev, report.ErrCollision)
+	c.isOtherEvent = true
+
+	isNew, err := s.host.storeCollision(s.life.receiving, s.life.messages, c)
+	if isNew {
+		s.reportDead(c.letter)
+	}
+
+	return err
 }
 
-// linkCollision lets an erasure of the event find its dead letter; see [store.Link]. The link is written after the dead
-// letter, because a concurrent erasure would delete a link that leads nowhere yet. After a crash between the two
-// writes, the redelivery writes the link.
-func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error {
-	db := s.host.DB
+// keepLetter stores a collision letter, unless its source has opted out. Nothing has failed, so it reports no dead
+// letter. waiting and working are as for [onShard].
+func (h Host) keepLetter(waiting, working context.Context, c collision) error {
+	if h.SkipsCollisions(c.event.Source) {
+		return nil
+	}
 
-	keys := []store.ShardKey{ev.ShardKey}
+	_, err := h.storeCollision(waiting, working, c)
+	if errors.As(err, new(oversizeError)) {
+		return fmt.Errorf("%w; if the producer changes the payload of a resend, use WithoutCollisionDeadLetters", err)
+	}
 
-	return onShard(s.life.receiving, s.life.messages, db, keys, func(ctx context.Context, _ *store.DB) error {
-		err := db.Within(ctx, store.Limits{ShardKey: ev.ShardKey}, func(tx *store.Tx) error {
-			return tx.KeepLink(ctx, ev.Key, store.Link{To: letter, Relation: store.Collision})
+	return err
+}
+
+// storeCollision stores the letter together with a link, by which an erasure of the event finds it; see [store.Link].
+// It reports whether the letter is new.
+func (h Host) storeCollision(waiting, working context.Context, c collision) (isNew bool, err error) {
+	keys := []store.ShardKey{c.event.ShardKey}
+
+	err = onShard(waiting, working, h.DB, keys, func(ctx context.Context, shard *store.DB) (err error) {
+		var linkErr error
+
+		isNew, err = queue.For(shard).StoreCollision(ctx, c.topic, c.event, c.letter, func(tx *store.Tx) (bool, error) {
+			if isWanted, err := c.check(ctx, shard, tx); err != nil || !isWanted {
+				return false, err
+			}
+
+			linkErr = tx.KeepLink(ctx, c.event.Key, store.Link{To: c.letter.Key, Relation: store.Collision})
+
+			return true, linkErr
 		})
-		if db.Engine.ClassifyError(err) == store.Forbidden { // only warn: a redelivery would lack the privilege too
-			s.host.Advice.WarnAlways(advice.UnlinkedCollision, err, ev.LogFields())
-
-			return nil
+		if shard.Engine.ClassifyError(linkErr) != store.Forbidden {
+			return err
 		}
+
+		// A redelivery would lack the privilege too, so store the letter without its link.
+		h.Advice.WarnAlways(advice.UnlinkedCollision, linkErr, c.event.LogFields())
+
+		isNew, err = queue.For(shard).StoreCollision(ctx, c.topic, c.event, c.letter, func(tx *store.Tx) (bool, error) {
+			return c.check(ctx, shard, tx)
+		})
 
 		return err
 	})
+
+	return isNew, err
+}
+
+// check reports whether the letter is to be stored. The resend of an erased event is not, because it would bring the
+// erased data back. The error says if the message is too large.
+func (c collision) check(ctx context.Context, shard *store.DB, tx *store.Tx) (isWanted bool, err error) {
+	if c.isOtherEvent {
+		return true, nil
+	}
+
+	if isErased, err := operator.For(shard).IsErased(ctx, tx, c.event); err != nil || isErased {
+		return false, err
+	}
+
+	var limit sizeLimit
+
+	limit.bytes, limit.setting, err = queue.For(shard).MaxMessageSize(ctx, tx)
+	if err != nil {
+		return false, err
+	}
+
+	return true, limit.check(c.letter.Message)
+}
+
+// Subscribes reports whether this process has a running subscription for a consumer.
+func (w *Workers) Subscribes(consumer string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	for s := range w.subscriptions {
+		if s.consumer == consumer {
+			return true
+		}
+	}
+
+	return false
 }

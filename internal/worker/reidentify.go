@@ -98,7 +98,7 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 	}
 
 	requeue := func(ctx context.Context, shard *store.DB) error {
-		_, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
+		_, _, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err
 	}

@@ -9,20 +9,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// changeMessages runs an action that requeues, edits, cancels, discards or erases the events with the given keys. On
+// changeMessages runs an action that requeues, edits, cancels or discards the events with the given keys. On
 // each shard, it calls change in a transaction that holds the locks of their messages' ordering keys (see
 // [queue.ChangeMessages]). change returns the number of changed events, and changeMessages returns the sum. It fails
 // before the change if row-level security denies the needed access.
 func (o *Operator) changeMessages(
 	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
 ) (int64, error) {
-	return queue.ChangeMessages(ctx, o.db, keys, func(c *queue.Change) (int, error) {
+	return queue.ChangeMessages(ctx, o.db, keys, o.withAccess(ctx, needed, change))
+}
+
+// withAccess returns a change that fails at once if row-level security denies the needed access.
+func (o *Operator) withAccess(
+	ctx context.Context, needed schema.Needs, change func(c *queue.Change) (int, error),
+) func(c *queue.Change) (int, error) {
+	return func(c *queue.Change) (int, error) {
 		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {
 			return 0, err
 		}
 
 		return change(c)
-	})
+	}
 }
 
 // The access that each action needs. It is checked first, because an action would succeed without effect if row-level

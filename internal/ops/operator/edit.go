@@ -64,7 +64,7 @@ func (o *Operator) RequeueEdited(
 		}
 
 		// The entry in the message's history gets the time of the edit's resolution, so that readers can pair them.
-		return c.Requeue(ctx, wire.Record{At: at.UTC(), Kind: wire.Edited})
+		return c.Requeue(ctx, keys, wire.Record{At: at.UTC(), Kind: wire.Edited})
 	})
 	if err == nil && n == 0 {
 		return ErrChanged

@@ -120,7 +120,7 @@ func (u unerased) has(key identity.Key) bool {
 func (o *Operator) eraseOnShard(
 	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
 ) (n int64, left unerased, err error) {
-	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
+	erase := func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, withoutMessages)
 		if err != nil {
 			return 0, err
@@ -167,7 +167,9 @@ func (o *Operator) eraseOnShard(
 		}
 
 		return len(erased), restorePlaceholders(ctx, c.Tx, KeysOfEntries(erased), links)
-	})
+	}
+
+	n, err = queue.EraseMessages(ctx, o.db, keys, o.withAccess(ctx, erasing, erase))
 
 	return n, left, err
 }

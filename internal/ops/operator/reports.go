@@ -26,15 +26,16 @@ type ConsumerStats struct {
 	Received, Leased, Waiting, Dead int64
 	OldestUnprocessed               time.Duration
 	AtLeast                         bool
-	BlockedKeys                     int64
+	BlockedKeys, Collisions         int64
 }
 
-// ScanConsumer reads the columns consumer, received, leased, waiting, dead, age of the oldest in milliseconds, and
-// whether there are more.
+// ScanConsumer reads the columns consumer, received, leased, waiting, dead, the collision letters among the dead, age
+// of the oldest in milliseconds, and whether there are more.
 func ScanConsumer(rows *sql.Rows, c *ConsumerStats) error {
 	var oldest int64
 
-	err := rows.Scan(&c.Consumer, &c.Received, &c.Leased, &c.Waiting, &c.Dead, &oldest, &c.AtLeast)
+	err := rows.Scan(&c.Consumer, &c.Received, &c.Leased, &c.Waiting, &c.Dead, &c.Collisions, &oldest, &c.AtLeast)
+	c.Dead -= c.Collisions
 	c.OldestUnprocessed = time.Duration(oldest) * time.Millisecond
 
 	return err
@@ -147,6 +148,7 @@ func (r *Report) add(part Report) {
 		sum.Leased += c.Leased
 		sum.Waiting += c.Waiting
 		sum.Dead += c.Dead
+		sum.Collisions += c.Collisions
 		sum.BlockedKeys += c.BlockedKeys
 		sum.OldestUnprocessed = max(sum.OldestUnprocessed, c.OldestUnprocessed)
 		sum.AtLeast = sum.AtLeast || c.AtLeast

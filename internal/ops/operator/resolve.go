@@ -12,10 +12,39 @@ import (
 
 // RequeueAll makes dead letters due again, with their full number of attempts. It also makes messages due that wait for
 // their next attempt, and returns the total number. A requeued message goes before the waiting messages of its ordering
-// key, but not before a leased message.
-func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
+// key, but not before a leased message. RequeueAll skips collision letters, and returns their keys.
+func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, skipped store.Keys, err error) {
+	skipped = make(store.Keys)
+
+	n, err = o.requeueIf(ctx, keys, func(e Entry) bool {
+		if e.IsCollision() {
+			skipped[e.Key] = true
+		}
+
+		return !e.IsCollision()
+	})
+
+	return n, skipped, err
+}
+
+// RequeueCollisions is like [Operator.RequeueAll], but requeues only collision letters.
+func (o *Operator) RequeueCollisions(ctx context.Context, keys []identity.Key) (int64, error) {
+	return o.requeueIf(ctx, keys, Entry.IsCollision)
+}
+
+func (o *Operator) requeueIf(ctx context.Context, keys []identity.Key, applies func(e Entry) bool) (int64, error) {
 	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
-		return c.Requeue(ctx, wire.NewRecord(wire.Requeued))
+		entries, err := o.plainEntriesOf(ctx, c.Tx, keys, withoutMessages)
+		if err != nil {
+			return 0, err
+		}
+
+		selected, _ := selectEntries(entries, applies)
+		if len(selected) == 0 {
+			return 0, nil
+		}
+
+		return c.Requeue(ctx, selected, wire.NewRecord(wire.Requeued))
 	})
 }
 

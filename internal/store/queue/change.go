@@ -23,13 +23,27 @@ type Change struct {
 // makes the next message of each key due. change returns the number of events that it has changed.
 func ChangeMessages(
 	ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error),
+) (int64, error) {
+	return changeOnShards(ctx, db, keys, nil, change)
+}
+
+// EraseMessages is like [ChangeMessages], and also excludes [Queue.StoreCollision] for the events.
+func EraseMessages(
+	ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error),
+) (int64, error) {
+	return changeOnShards(ctx, db, keys, erasureLocks(keys), change)
+}
+
+func changeOnShards(
+	ctx context.Context, db *store.DB, keys []identity.Key, further []store.OrderingKey,
+	change func(c *Change) (int, error),
 ) (total int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
 
 	err = db.EachShard(ctx, func(shard *store.DB) error {
-		n, err := For(shard).changeMessages(ctx, keys, change)
+		n, err := For(shard).changeMessages(ctx, keys, further, change)
 		total += n
 
 		return err
@@ -38,8 +52,9 @@ func ChangeMessages(
 	return total, err
 }
 
+// changeMessages is the transaction of one shard. It also takes the locks of the further ordering keys.
 func (q *Queue) changeMessages(
-	ctx context.Context, keys []identity.Key, change func(c *Change) (int, error),
+	ctx context.Context, keys []identity.Key, further []store.OrderingKey, change func(c *Change) (int, error),
 ) (int64, error) {
 	var changed int
 
@@ -47,6 +62,12 @@ func (q *Queue) changeMessages(
 		order, err := q.statements.OrderingKeys(ctx, tx, keys)
 		if err != nil {
 			return err
+		}
+
+		if len(further) > 0 { // a single call takes all locks in ascending order
+			if err := q.lockErasures(ctx, tx, slices.Concat(order, further)); err != nil {
+				return err
+			}
 		}
 
 		order, err = q.lockOrderingKeys(ctx, tx, order)
@@ -62,7 +83,7 @@ func (q *Queue) changeMessages(
 		return q.makeNextDue(ctx, tx, order, active)
 	})
 	if errors.Is(err, errStoredMeanwhile) {
-		return q.changeMessages(ctx, keys, change)
+		return q.changeMessages(ctx, keys, further, change)
 	}
 
 	if err != nil {
@@ -98,9 +119,9 @@ func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 	return locked, nil
 }
 
-// Requeue makes the messages due, adds the action to their histories, and returns their number.
-func (c *Change) Requeue(ctx context.Context, action wire.Record) (int, error) {
-	requeued, err := c.queue.statements.Requeue(ctx, c.Tx, c.keys)
+// Requeue makes some of the Change's messages due, adds the action to their histories, and returns their number.
+func (c *Change) Requeue(ctx context.Context, keys []identity.Key, action wire.Record) (int, error) {
+	requeued, err := c.queue.statements.Requeue(ctx, c.Tx, keys)
 	if err == nil {
 		err = c.queue.recordAction(ctx, c.Tx, requeued, action)
 	}

@@ -3,6 +3,7 @@ package identities_test
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -21,23 +22,43 @@ import (
 type collidingService struct {
 	*inbox.Inbox
 
-	broker              running.Broker
-	logger              *watermill.CaptureLoggerAdapter
-	handled, collisions atomic.Int64
+	broker                    running.Broker
+	logger                    *watermill.CaptureLoggerAdapter
+	handled, collisions, dead atomic.Int64
+	rejects                   atomic.Bool
 }
 
 func startColliding(t *testing.T, db *testdb.DB, mode string, opts ...inbox.SubscriberOption) *collidingService {
 	t.Helper()
 
+	return newColliding(t, db, inbox.WithBatching(16)).start(t, mode, opts...)
+}
+
+func newColliding(t *testing.T, db *testdb.DB, opts ...inbox.Option) *collidingService {
+	t.Helper()
+
 	s := &collidingService{broker: running.NewBroker(), logger: watermill.NewCaptureLogger()}
-	s.Inbox = db.New(t, inbox.WithLogger(s.logger), inbox.WithBatching(16), inbox.WithHooks(inbox.Hooks{
+	s.Inbox = db.New(t, append(opts, inbox.WithLogger(s.logger), inbox.WithHooks(inbox.Hooks{
+		Dead:      func(context.Context, inbox.Event, error) { s.dead.Add(1) },
 		Processed: func(context.Context, inbox.Event) { s.handled.Add(1) },
 		Collision: func(context.Context, inbox.Event) { s.collisions.Add(1) },
-	}))
+	}))...)
+
+	return s
+}
+
+func (s *collidingService) start(t *testing.T, mode string, opts ...inbox.SubscriberOption) *collidingService {
+	t.Helper()
 
 	router := message.NewDefaultRouter(running.Log(t))
 
-	handler := func(*message.Message) error { return nil }
+	handler := func(msg *message.Message) error {
+		if s.rejects.Load() {
+			return inbox.Reject(msg.Context(), errors.New("declined"))
+		}
+
+		return nil
+	}
 
 	if mode == "store first" {
 		opts = append(opts, inbox.WithOrderingKey(func(*message.Message) string { return "" }))
@@ -74,7 +95,7 @@ func TestCollisions(t *testing.T) {
 	const n = 30
 
 	for _, mode := range []string{"middleware", "store on failure", "store first"} {
-		testdb.ForEachDialect(t, mode+": are skipped, reported, and logged once", func(t *testing.T, db *testdb.DB) {
+		testdb.ForEachDialect(t, mode+": are kept, reported, and logged once", func(t *testing.T, db *testdb.DB) {
 			s := startColliding(t, db, mode)
 			s.broker.Deliver(t, sameIDs(n, "", "")...)
 			require.Equal(t, "collisions of true duplicates", s.collisions.Load(), 0)
@@ -82,7 +103,8 @@ func TestCollisions(t *testing.T) {
 			s.broker.Deliver(t, sameIDs(n, "secret", "")...)
 			require.Equal(t, "collisions", s.collisions.Load(), n)
 			require.Eventually(t, "each id is handled once", func() bool { return s.handled.Load() == n })
-			require.Equal(t, "dead letters", len(testdb.Dead(t, s)), 0)
+			require.Equal(t, "dead letters", len(testdb.Dead(t, s)), n)
+			require.Equal(t, "calls of Hooks.Dead", s.dead.Load(), 0)
 
 			logged := fmt.Sprint(s.logger.Captured())
 			require.Equal(t, "warnings", strings.Count(logged, "payload differs"), 1)
@@ -98,6 +120,7 @@ func TestCollisions(t *testing.T) {
 
 			dead := testdb.Dead(t, s)
 			require.Equal(t, "dead letters", len(dead), 3)
+			require.Equal(t, "calls of Hooks.Dead", s.dead.Load(), 3)
 
 			for _, e := range dead {
 				hash := sha256.Sum256(e.Message.Payload)

@@ -99,7 +99,8 @@ func TestErrNoEventIDNamesACandidateButNotItsValue(t *testing.T) {
 func TestWebhooksAndTheCloudEventsSDKThroughHTTP(t *testing.T) {
 	t.Parallel()
 
-	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers())
+	// The CloudEvent has another payload in each of its two modes.
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers(), inbox.WithoutCollisionDeadLetters("/shop"))
 	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
 
 	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: unmarshalWebhook}, nil)

@@ -69,6 +69,12 @@ func TestFormerIdentityThatSeveralEventsShare(t *testing.T) {
 
 			toOld.Deliver(t, event("e1", "o1"))
 			toNew.Deliver(t, event("e1", "o1"), event("e2", "o1"), event("e3", "o1"), event("e4", "o2"), event("e5", "o2"))
+
+			for _, letter := range testdb.AwaitDead(t, changed.Inbox, 2) { // of e2 and e3
+				_, err := changed.Inbox.Discard(t.Context(), letter.Key)
+				require.OK(t, err)
+			}
+
 			changed.AwaitOnce(t, "e1", "e4", "e5")
 			require.Equal(t, "collisions with the old record", collisions.Load(), 2)
 

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
 	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated, heartbeat, poisonTopic),
-	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, broadcast, deadline),
+	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, broadcast, deadline, skippedCollisions),
 	wire(viaMiddleware, storeFirst, renamed, outputs, timeout, repository, poisonTopic, skippedMiddlewares),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
 	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage, breaker),
@@ -44,7 +44,7 @@ var wirings = []wiring{
 	wire(viaInTx, holdKeys, publishing, sharedFormerID),
 	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat, plugin),
 	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker, poisonTopic),
-	wire(viaAddHandler, storeOnFailure, keptCollisions, audit, lateEventID, silenced, heartbeat),
+	wire(viaAddHandler, storeOnFailure, keptCollisions, skippedCollisions, audit, lateEventID, silenced, heartbeat),
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, publishing, droppedContext),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, droppedContext),
 	wire(viaAddHandler, storeOnFailure, publishing, outputs, timeout, repository, droppedContext),

@@ -96,7 +96,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
-	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck,
+	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck, skippedCollisions,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -121,6 +121,8 @@ var (
 	// timeout is WithHandlerTimeout, and lets handlers hang.
 	timeout        = &feature{name: "timeout"}
 	keptCollisions = &feature{name: "kept collisions", subscriberOption: inbox.WithCollisionDeadLetters()}
+	// skippedCollisions gives way to keptCollisions.
+	skippedCollisions = &feature{name: "skipped collisions", option: inbox.WithoutCollisionDeadLetters()}
 	// outputs makes the handler return a message.
 	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
 	// emptyTopic leaves the topic of the returned messages to the publisher. The model ignores this feature.

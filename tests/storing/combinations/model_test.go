@@ -22,6 +22,7 @@ type event struct {
 	hasFailed    bool
 	requeued     bool // it was a dead letter, and goes first
 	stepKept     bool
+	isErased     bool // its record says so
 
 	original, altered letter // of the collisions with each payload
 }
@@ -91,7 +92,7 @@ func (m *model) deliver(e *event, d delivery) {
 		if d.altered || e.predecessor != nil && e.predecessor != e {
 			e.want.Collisions += d.copies
 
-			if m.has(keptCollisions) {
+			if m.has(keptCollisions) || !m.has(skippedCollisions) && !e.isErased {
 				e.keepCollision(d.altered)
 			}
 		}
@@ -164,6 +165,7 @@ func (e *event) erase() bool {
 	e.stepKept = false
 
 	if e.want.State != "" { // an event that is recorded only under its former identity does not lead to its letters
+		e.isErased = true
 		e.changeLetters(linkedLetter, erasedLetter)
 	}
 
@@ -173,7 +175,7 @@ func (e *event) erase() bool {
 func (e *event) forget() bool {
 	found := e.want.State != ""
 	e.finish("")
-	e.stepKept = false
+	e.stepKept, e.isErased = false, false
 
 	if found {
 		e.changeLetters(linkedLetter, unlinkedLetter)

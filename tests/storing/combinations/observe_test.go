@@ -43,6 +43,10 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 
 		if id, _, found := strings.Cut(entry.Event.ID, "#"); found {
 			collisions[id] = collisions[id] || entry.State == inbox.StateDead
+
+			if entry.State == inbox.StateDead && entry.Collision == s.has(keptCollisions) {
+				lines = append(lines, fmt.Sprintf("%s has Collision %t", entry.Event.ID, entry.Collision))
+			}
 		}
 	}
 

@@ -1,0 +1,96 @@
+package inbox
+
+// This file has the option and the action for collision letters. Package worker stores these letters.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+)
+
+// WithoutCollisionDeadLetters only reports and skips a duplicate whose payload differs from the first delivery's. By
+// default, such a message is kept as a collision letter, because it may be another event.
+//
+// Name the sources (see [WithSource]) that give each event its own id, but change the payload of a resend, as Stripe
+// does. If such a source does reuse an id, the second event is lost. Without arguments, the option applies to all
+// sources. Several calls add up. See also [Inbox.RequeueCollisions].
+func WithoutCollisionDeadLetters(sources ...string) Option {
+	sources = slices.Clone(sources)
+
+	return optionFunc(setAlways(func(c *config) {
+		c.restampingSources = append(c.restampingSources, sources...)
+		c.allSourcesRestamp = c.allSourcesRestamp || len(sources) == 0
+	}))
+}
+
+func (c *config) skipsCollisions(source string) bool {
+	return c.allSourcesRestamp || slices.Contains(c.restampingSources, source)
+}
+
+// RequeueCollisions requeues collision letters, and returns their number. It leaves other events alone.
+//
+// A collision letter is the dead letter of a duplicate whose payload differs from the first delivery's, see
+// [Entry].Collision. Its id is the shared id followed by "#" and a hash of the payload, and it has no ordering key.
+// Requeue it only if it is another event that has reused the id: the handler runs for it, although it may have run for
+// the first event. If the letter only repeats that event, use [Inbox.Discard]. A requeued letter that runs out of
+// attempts is an ordinary dead letter.
+//
+// Only [Inbox.AddHandler] and [Inbox.Subscriber] dispatch dead letters. If a letter's consumer runs under
+// [Inbox.Middleware] alone, RequeueCollisions changes nothing, and returns an error: publish the payload under a new
+// id, and discard the letter. Other processes show that they dispatch through [Inbox.Plugin] or [Inbox.Run]. See
+// [Collisions].
+//
+// [Collisions]: https://github.com/watermill-inbox/inbox/blob/main/docs/id-formats.md#collisions
+func (ib *Inbox) RequeueCollisions(ctx context.Context, keys ...Key) (int64, error) {
+	if err := ib.checkDispatchable(ctx, identityKeys(keys)); err != nil {
+		return 0, fmt.Errorf("inbox: requeueing: %w", err)
+	}
+
+	n, err := operator.For(ib.db).RequeueCollisions(ctx, identityKeys(keys))
+	if err != nil {
+		return 0, fmt.Errorf("inbox: requeueing: %w", err)
+	}
+
+	ib.workers.Wake()
+
+	return n, nil
+}
+
+// checkDispatchable returns an error if a key is that of a collision letter which no subscriber would dispatch.
+func (ib *Inbox) checkDispatchable(ctx context.Context, keys []identity.Key) error {
+	if len(keys) == 0 {
+		return nil
+	}
+
+	entries, err := operator.For(ib.db).Summarize(ctx, keys)
+	if err != nil {
+		return err
+	}
+
+	availability := sync.OnceValue(func() map[string]heartbeat.Availability {
+		snapshot, _ := heartbeat.Read(ctx, ib.db) // if the heartbeats cannot be read, the letter's origin decides
+
+		return snapshot.Availability()
+	})
+
+	for _, e := range entries {
+		consumer := e.Event.Consumer
+		if !e.IsCollision() || ib.workers.Subscribes(consumer) {
+			continue
+		}
+
+		a := availability()[consumer]
+		hasSubscriber, _ := reactionsToPause(a) // only a subscriber obeys a pause
+
+		if !hasSubscriber && (a.Middleware || e.IsMiddlewareCollision()) {
+			return fmt.Errorf("consumer %q: %w", consumer, operator.ErrNoSubscriber)
+		}
+	}
+
+	return nil
+}
