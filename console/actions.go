@@ -31,6 +31,8 @@ var actions = map[string]guardedAction{
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
 	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
 	"erase":          {mayErase, cancelOrErase(erased, erase)},
+
+	"requeue-collisions": {mayChange, requeueOrDiscard(requeued, requeueCollisions)},
 }
 
 // runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.

@@ -174,5 +174,5 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", outdated
 	}
 
-	return eventURLAfterAction(e.Key, edited, 1), err
+	return eventURLAfterAction(e.Key, edited, 1), explainNoSubscriber(err)
 }

@@ -24,7 +24,8 @@ var functions = template.FuncMap{
 		return struct {
 			Key          inbox.Key
 			Count, Until int64
-		}{Key: l.Key, Until: l.DeadAt.UnixMicro()}
+			Collision    bool
+		}{Key: l.Key, Until: l.DeadAt.UnixMicro(), Collision: l.Collision}
 	},
 	"behind": func(n int64) string {
 		if n == inbox.MaxBehind {

@@ -72,7 +72,11 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 
 	return a.printEntryTable("KEY DEAD EVENT", entries, func(e inbox.Entry) []string {
 		why := plural(int64(e.Attempts), "attempt")
-		if e.Rejected {
+
+		switch {
+		case e.Collision:
+			why = "not attempted"
+		case e.Rejected:
 			why = "rejected"
 		}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -29,6 +30,7 @@ type decision struct {
 	hint  string               // advice that is appended when events were not changed
 
 	unpublished bool // the decision also applies to named events whose messages wait to be published
+	collisions  bool // the decision requeues collision letters, and nothing else
 }
 
 // givesUp reports whether the decision ends events with a resolution. The other decisions requeue events.
@@ -58,7 +60,10 @@ var (
 func (a *app) requeue() *cobra.Command {
 	return a.decisionCommand(requeued, "Handle dead letters again", `
 A subscriber of their consumer and topic dispatches them, with the full number
-of attempts. Use --limit to try a fix on a few dead letters first.`)
+of attempts. Use --limit to try a fix on a few dead letters first.
+
+A collision letter, which is a duplicate with another payload, may repeat an
+event that has been handled. Only --collisions requeues it.`)
 }
 
 func (a *app) discard() *cobra.Command {
@@ -97,6 +102,10 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return usage("--limit %d must be positive", limit)
 			}
 
+			if d.collisions {
+				d.noun = "collision letter"
+			}
+
 			names, err := a.selectedNames(c, args, &f, all || limit > 0)
 			if err != nil {
 				return err
@@ -126,6 +135,8 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 
 	if d.givesUp() {
 		a.addReasonFlag(c, eventsReasonHelp)
+	} else {
+		c.Flags().BoolVar(&d.collisions, "collisions", false, "only collision letters, which are other events")
 	}
 
 	return c
@@ -168,7 +179,11 @@ func (a *app) requireEvents(
 
 // decideEvents applies a decision to named events, and fails if it has no effect on some of them.
 func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
-	n, err := a.apply(ctx, ib, d, events)
+	if slices.ContainsFunc(events, d.skips) {
+		d.hint = "; " + d.whySkipped()
+	}
+
+	n, err := a.apply(ctx, ib, d, slices.DeleteFunc(slices.Clone(events), d.skips))
 
 	for _, e := range events {
 		if isUnrecorded(e) { // an erasure deletes its results without counting it
@@ -191,6 +206,12 @@ func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, eve
 // apply applies a decision to events, and returns how many it has changed. Only decisions that give events up record
 // their author.
 func (a *app) apply(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) (int64, error) {
+	if d.collisions {
+		n, err := ib.RequeueCollisions(ctx, keysOf(events)...)
+
+		return n, refusalAsAnswer(err)
+	}
+
 	if !d.givesUp() {
 		return ib.Requeue(ctx, keysOf(events)...)
 	}

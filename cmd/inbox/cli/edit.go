@@ -149,7 +149,7 @@ func (ed editRun) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.En
 	case errors.Is(err, inbox.ErrChanged):
 		return answerNo("the dead letter has changed since it was read, so it was not edited: see inbox show %s", e.Key)
 	case err != nil:
-		return err
+		return refusalAsAnswer(err)
 	default:
 		return ed.printDone(requeued, 1)
 	}

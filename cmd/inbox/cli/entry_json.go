@@ -18,7 +18,8 @@ type entry struct {
 	ReceivedAt  *time.Time        `json:"received_at"`
 	ProcessedAt *time.Time        `json:"processed_at"`
 	Attempts    int               `json:"attempts"`
-	Rejected    bool              `json:"rejected,omitempty"` // the dead letter still had attempts left
+	Rejected    bool              `json:"rejected,omitempty"`  // the dead letter still had attempts left
+	Collision   bool              `json:"collision,omitempty"` // the dead letter is a collision letter
 	LastError   string            `json:"last_error,omitempty"`
 	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
 	DeadAt      *time.Time        `json:"dead_at,omitempty"`
@@ -54,6 +55,7 @@ func entryOf(e inbox.Entry) entry {
 		ProcessedAt: orNull(e.ProcessedAt),
 		Attempts:    e.Attempts,
 		Rejected:    e.Rejected,
+		Collision:   e.Collision,
 		LastError:   e.LastError,
 		NextAttempt: orNull(e.NextAttemptAt),
 		DeadAt:      orNull(e.DeadAt),

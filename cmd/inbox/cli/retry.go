@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -60,6 +61,10 @@ message runs at once.
 				return answerNo("%s", retried.describeMissing(missing))
 			case len(missing) > 0: // no error, because waiting events may succeed at any time
 				fmt.Fprintln(a.err, "warning:", retried.describeMissing(missing))
+			}
+
+			if slices.ContainsFunc(events, retried.skips) {
+				return answerNo("nothing was retried: %s", retried.whySkipped())
 			}
 
 			n, err := ib.Requeue(c.Context(), keysOf(events)...)

@@ -59,6 +59,7 @@ type consumerStatus struct {
 	OldestSeconds float64 `json:"oldest_unprocessed_seconds"`
 	AtLeast       bool    `json:"at_least"`
 	BlockedKeys   int64   `json:"blocked_keys"`
+	Collisions    int64   `json:"collisions"`
 }
 
 func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
@@ -71,6 +72,7 @@ func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
 		OldestSeconds: c.OldestUnprocessed.Seconds(),
 		AtLeast:       c.AtLeast,
 		BlockedKeys:   c.BlockedKeys,
+		Collisions:    c.Collisions,
 	}
 }
 

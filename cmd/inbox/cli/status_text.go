@@ -103,6 +103,11 @@ func (a *app) writeBacklog(b *strings.Builder, consumers []inbox.ConsumerStats) 
 			fmt.Fprintf(b, "%s has %s: inbox dead --blocking\n",
 				bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
 		}
+
+		if s.Collisions > 0 {
+			fmt.Fprintf(b, "%s has %s, not counted as dead: inbox dead --error \"collision letter\"\n",
+				bridge.Escape(s.Consumer), plural(s.Collisions, "collision letter"))
+		}
 	}
 }
 

@@ -219,6 +219,7 @@ func TestRepublishingACollision(t *testing.T) {
 		broker.Deliver(t, message.NewMessage("e1", []byte("placed")))
 		broker.Deliver(t, message.NewMessage("e1", []byte("paid")))
 		broker.Deliver(t, message.NewMessage("e2", []byte("paid")))
+		s.run(t, done, "discard", testdb.Dead(t, s.ib)[0].Key.String())
 		db.AwaitOnce(t, "e1", "e2")
 	})
 }

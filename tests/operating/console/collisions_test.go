@@ -1,0 +1,70 @@
+package console_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestCollisionLettersHaveTheirOwnButton(t *testing.T) {
+	t.Parallel()
+
+	handler := func(*message.Message) error { return nil }
+	collide := func(t *testing.T, router *message.Router, orders running.Broker) {
+		t.Helper()
+
+		running.Run(t, router)
+		orders.Deliver(t, message.NewMessage("e1", []byte("placed")))
+		orders.Deliver(t, message.NewMessage("e1", []byte("paid")))
+	}
+
+	testdb.ForEachDialect(t, "which alone requeues them", func(t *testing.T, db *testdb.DB) {
+		s, orders, router := newSite(t, db), running.NewBroker(), running.NewRouter(t)
+		_, err := s.ib.AddConsumerHandler(router, "billing", "orders", orders, handler)
+		require.OK(t, err)
+		collide(t, router, orders)
+
+		event := "event?id=" + testdb.Dead(t, s.ib)[0].Key.String()
+
+		for path, want := range map[string]string{
+			"":                      "Collision letters",
+			"consumer?name=billing": "Collision letters",
+			"dead":                  "collision letters, not attempted",
+			"search?state=dead":     "leaves out the collision letters",
+			event:                   "Handle as another event",
+		} {
+			page := get(s, path)
+			require.Equal(t, path+" has "+want, strings.Contains(page, want), true)
+			require.Equal(t, path+" has an ordinary requeue", strings.Contains(page, `action="requeue"`), false)
+		}
+
+		form := formOf(get(s, "dead"), "requeue-collisions")
+		submit(t, s, "requeue", form)
+		require.Equal(t, "letters after an ordinary requeue", len(s.deadIDs(t)), 1)
+
+		submit(t, s, "requeue-collisions", form)
+		require.Eventually(t, "the letter is processed", func() bool { return db.Count(t, "inbox_payloads") == 0 })
+	})
+
+	testdb.ForEachDialect(t, "which names the route under the middleware alone", func(t *testing.T, db *testdb.DB) {
+		s, orders, router := newSite(t, db), running.NewBroker(), running.NewRouter(t)
+		router.AddConsumerHandler("billing", "orders", orders, handler).AddMiddleware(s.ib.Middleware)
+		collide(t, router, orders)
+
+		form := formOf(get(s, "dead"), "requeue-collisions")
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/requeue-collisions", strings.NewReader(form.Encode()))
+		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+		answer := httptest.NewRecorder()
+		s.ServeHTTP(answer, request)
+		require.Equal(t, "status", answer.Code, http.StatusConflict)
+		require.Equal(t, "the route is named", strings.Contains(answer.Body.String(), "under a new id"), true)
+	})
+}
