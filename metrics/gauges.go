@@ -20,7 +20,7 @@ type gauges struct {
 	up, events, atLeast, oldest, blocked, paused *prometheus.Desc
 	succeeded, failed                            *prometheus.Desc
 	retention, partitions, partitionEnd, bytes   *prometheus.Desc
-	unpublished, oldestUnpublished               *prometheus.Desc
+	unpublished, oldestUnpublished, collisions   *prometheus.Desc
 
 	watched atomic.Pointer[inbox.Inbox]
 	queries singleflight.Group // concurrent scrapes share a query
@@ -59,6 +59,8 @@ func newGauges(c config) *gauges {
 		retention: desc("retention_seconds", "Retention of processed events, or 0 if they are kept forever."),
 		bytes:     desc("table_bytes", "Size of the inbox's tables on disk, including indexes."),
 
+		collisions: desc("collision_letters",
+			"Number of duplicates with another payload that wait for a decision.", "consumer"),
 		unpublished: desc("unpublished_events",
 			"Number of handled events whose messages wait to be published.", "consumer"),
 		oldestUnpublished: desc("oldest_unpublished_seconds",
@@ -74,6 +76,7 @@ func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
 		g.atLeast,
 		g.oldest,
 		g.blocked,
+		g.collisions,
 		g.paused,
 		g.succeeded,
 		g.failed,
@@ -136,6 +139,7 @@ func (g *gauges) collectConsumers(ch chan<- prometheus.Metric, stats inbox.Stats
 
 		sendGauge(ch, g.atLeast, oneIf(c.AtLeast), consumer)
 		sendGauge(ch, g.blocked, float64(c.BlockedKeys), consumer)
+		sendGauge(ch, g.collisions, float64(c.Collisions), consumer)
 		sendGauge(ch, g.oldest, c.OldestUnprocessed.Seconds(), consumer)
 	}
 
@@ -205,6 +209,7 @@ func (g *gauges) byLabel(stats []inbox.ConsumerStats) map[string]inbox.ConsumerS
 			OldestUnprocessed: max(sum.OldestUnprocessed, c.OldestUnprocessed),
 			AtLeast:           sum.AtLeast || c.AtLeast,
 			BlockedKeys:       sum.BlockedKeys + c.BlockedKeys,
+			Collisions:        sum.Collisions + c.Collisions,
 		}
 	}
 

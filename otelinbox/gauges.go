@@ -28,7 +28,7 @@ type gauges struct {
 	succeeded, failed                                metric.Int64ObservableGauge
 	retention, partitions, partitionEnd, size        metric.Int64ObservableGauge
 	state, unpublished, oldestUnpublished            metric.Int64ObservableGauge
-	ready, scalesToZero                              metric.Int64ObservableGauge
+	ready, scalesToZero, collisionLetters            metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
@@ -91,6 +91,8 @@ func newGauges(in *instruments) (g *gauges, all []metric.Observable, err error) 
 			"Age of the oldest stored event that is neither processed nor dead."),
 		blocked: gauge("inbox.blocked_keys", "{key}", "Ordering keys that a dead letter blocks."),
 		paused:  gauge("inbox.paused", "1", "1 for each consumer that is paused."),
+		collisionLetters: gauge("inbox.collision_letters", "{message}",
+			"Number of duplicates with another payload that wait for a decision."),
 		succeeded: gauge("inbox.upkeep.last_success", "s",
 			"Unix time of an upkeep task's last success, in any process."),
 		failed: gauge("inbox.upkeep.last_failure", "s",
@@ -161,6 +163,7 @@ func (g *gauges) observeBacklog(o metric.Observer, stats inbox.Stats) {
 
 		o.ObserveInt64(g.atLeast, oneIf(c.AtLeast), g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.blocked, c.BlockedKeys, g.ofConsumer(c.Consumer))
+		o.ObserveInt64(g.collisionLetters, c.Collisions, g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.oldest, int64(c.OldestUnprocessed.Seconds()), g.ofConsumer(c.Consumer))
 	}
 

@@ -58,7 +58,7 @@ func TestNumbers(t *testing.T) {
 	for _, want := range []string{
 		"inbox.events.processed 1", "inbox.events.duplicates", "inbox.attempts.failed 1", "inbox.dead_letters 1", "inbox.step.duration", "inbox.event.lag 1",
 		"inbox.batch.size", "inbox.unfinished 1", "inbox.size", "inbox.partitions 0", "inbox.up 1", "inbox.retention 0", "inbox.unprocessed.oldest", "inbox.paused 1",
-		"inbox.blocked_keys 0", "inbox.consumer.state 1", "inbox.leases.lost 0", "inbox.handler.duration 2", "inbox.scales_to_zero 0",
+		"inbox.blocked_keys 0", "inbox.collision_letters 0", "inbox.consumer.state 1", "inbox.leases.lost 0", "inbox.handler.duration 2", "inbox.scales_to_zero 0",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)

@@ -29,12 +29,15 @@ var incidents = map[string]string{
 	"InboxConsumerPaused":                `inbox_paused{consumer="c"} 1x45`,
 	"InboxDeadLettersGrowing":            `inbox_unfinished_events{consumer="c", state="dead"} 1x34 2x10`,
 	"InboxDeadLettersGrowing, the first": `inbox_unfinished_events{consumer="c", state="dead"} _x35 1x10`,
-	"InboxKeysBlocked":                   `inbox_blocked_keys{consumer="c"} 1x45`,
-	"InboxEventIDsCollide":               `inbox_collisions_total{consumer="c"} _x35 1x10`,
-	"InboxDuplicatesJumping":             `inbox_duplicates_total{consumer="c"} 0+600x45`,
-	"InboxUpkeepNotRunning":              `inbox_upkeep_last_success_timestamp_seconds{duty="stale"} 0x45`,
-	"InboxUpkeepNotRunning, never":       `inbox_up 1x45`,
-	"InboxUpkeepFailing":                 `inbox_upkeep_last_failure_timestamp_seconds{duty="purge"} 1+60x45`,
+	"InboxDeadLettersGrowing, behind collision letters": `inbox_unfinished_events{consumer="c", state="dead"} 0x45
+		inbox_unfinished_events_at_least{consumer="c"} 1x45
+		inbox_dead_letters_total{consumer="c"} 0x34 1x10`,
+	"InboxKeysBlocked":             `inbox_blocked_keys{consumer="c"} 1x45`,
+	"InboxEventIDsCollide":         `inbox_collisions_total{consumer="c"} _x35 1x10`,
+	"InboxDuplicatesJumping":       `inbox_duplicates_total{consumer="c"} 0+600x45`,
+	"InboxUpkeepNotRunning":        `inbox_upkeep_last_success_timestamp_seconds{duty="stale"} 0x45`,
+	"InboxUpkeepNotRunning, never": `inbox_up 1x45`,
+	"InboxUpkeepFailing":           `inbox_upkeep_last_failure_timestamp_seconds{duty="purge"} 1+60x45`,
 	"InboxPurgeNotRunning": `inbox_upkeep_last_success_timestamp_seconds{duty="purge"} -9000x45
 		inbox_retention_seconds 3600x45`,
 	"InboxOldestPartitionNotDropped": `inbox_oldest_partition_end_timestamp_seconds -99000x45

@@ -124,6 +124,7 @@ groups:
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxconsumerpaused
 
       # If there are very many dead letters, only some are counted, and how many changes with the number of topics. Then only the counter tells of new ones.
+      # Collision letters share that limit, so the count may even be 0.
       - alert: InboxDeadLettersGrowing
         expr: |
           max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m]))
@@ -131,7 +132,9 @@ groups:
               or 0 * max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m]))
                 and ignoring (consumer) max without (instance, pod) (max_over_time(inbox_up[3m] offset 15m)) == 1)
               unless max without (instance, pod) (max_over_time(inbox_unfinished_events_at_least[20m])) == 1
-            or max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m])) > 0
+            or (max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m])) > 0
+              or max without (instance, pod, state) (last_over_time(inbox_unfinished_events{state="dead"}[3m]))
+                and max without (instance, pod) (last_over_time(inbox_unfinished_events_at_least[3m])) == 1)
               and sum without (instance, pod) (increase(inbox_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations:
@@ -158,8 +161,8 @@ groups:
             or last_over_time(inbox_collisions_total[3m]) > 0 unless last_over_time(inbox_collisions_total[1h] offset 15m))
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.consumer }} skips duplicates whose payload differs from the first delivery."
-          description: If the producer gives one id to different events, only the first event is handled. The log names an id.
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} gets duplicates whose payload differs from the first delivery."
+          description: If the producer gives one id to different events, only the first event is handled. `inbox dead` lists the others as collision letters.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxeventidscollide
 
       - alert: InboxDuplicatesJumping
