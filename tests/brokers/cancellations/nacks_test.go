@@ -74,15 +74,6 @@ func (n nacking) run(t *testing.T) nackResult {
 	poisonQueue, err := middleware.PoisonQueue(s, "poison")
 	require.OK(t, err)
 
-	var first sync.Map // the subscriber's context of each event's first delivery
-
-	router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			first.LoadOrStore(msg.UUID, msg.Context())
-
-			return h(msg)
-		}
-	})
 	router.AddMiddleware(n.inFront(poisonQueue)...)
 
 	if !n.isPlain {
@@ -105,8 +96,9 @@ func (n nacking) run(t *testing.T) nackResult {
 
 		msg.Nack()
 
-		delivery, _ := first.Load(msg.UUID)
-		<-delivery.(context.Context).Done() // the subscriber cancels a message at its nack
+		if n.isPlain { // the subscriber cancels a message at its nack, which the inbox passes on after the return
+			<-msg.Context().Done()
+		}
 
 		if !n.returnsError {
 			return nil

@@ -115,7 +115,7 @@ func TestKafkasDataIsInEveryAttempt(t *testing.T) {
 func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "that names its type", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "that names its type, if the refusal is waived", func(t *testing.T, db *testdb.DB) {
 		var (
 			log, router = watermill.NewCaptureLogger(), message.NewDefaultRouter(nil)
 			schema      = wmsql.DefaultPostgreSQLSchema{GenerateMessagesTableName: func(string) string { return db.Table("messages") }}
@@ -128,7 +128,7 @@ func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 		}, nil)
 		require.OK(t, err)
 
-		_, err = db.New(t, inbox.WithLogger(log)).AddConsumerHandler(router, "billing", "orders", sub, func(msg *message.Message) error {
+		_, err = db.New(t, inbox.WithLogger(log), inbox.WithoutWarnings("outer-transaction")).AddConsumerHandler(router, "billing", "orders", sub, func(msg *message.Message) error {
 			_, ok := wmsql.TxFromContext(msg.Context())
 			found <- ok
 
@@ -142,10 +142,9 @@ func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 		require.OK(t, pub.Publish("orders", message.NewMessage("e1", []byte("{}"))))
 		require.Equal(t, "the first attempt has the transaction", require.Await(t, "the handler", found), true)
 
-		require.Eventually(t, "both warnings", func() bool { return len(log.Captured()[watermill.ErrorLogLevel]) == 2 })
+		require.Eventually(t, "the warning", func() bool { return len(log.Captured()[watermill.ErrorLogLevel]) == 1 })
 
 		warnings := log.Captured()[watermill.ErrorLogLevel]
 		require.ErrorNames(t, warnings[0].Err, "sql.StdSQLTx")
-		require.Equal(t, "the second warning", warnings[1].Fields["warning"], "outer-transaction")
 	})
 }
