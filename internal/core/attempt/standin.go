@@ -9,10 +9,13 @@ import (
 // standIn is the message that a subscriber's handler gets instead of the dispatched message, if it has no transaction.
 type standIn struct{ message, original *message.Message }
 
-// NoteStandIn records the stand-in of the handler's latest call.
+// NoteStandIn records the stand-in of the handler's running call.
 func (a *Attempt) NoteStandIn(msg, original *message.Message) {
 	a.standIn.Store(&standIn{message: msg, original: original})
 }
+
+// ForgetStandIn is called when the handler has returned.
+func (a *Attempt) ForgetStandIn() { a.standIn.Store(nil) }
 
 // Original returns the message for which msg stands in, or else msg.
 func (a *Attempt) Original(msg *message.Message) *message.Message {
@@ -23,7 +26,7 @@ func (a *Attempt) Original(msg *message.Message) *message.Message {
 	return msg
 }
 
-// IsStandInNacked reports whether the handler has nacked the stand-in of its latest call.
+// IsStandInNacked reports whether the handler has nacked the stand-in of its running call.
 func (a *Attempt) IsStandInNacked() bool {
 	s := a.standIn.Load()
 

@@ -96,6 +96,8 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 	hasSucceeded := false
 
 	defer func() {
+		a.ForgetStandIn()
+
 		if standIn.Context() != ctx { // the middlewares in front may read the values that the handler has set
 			msg.SetContext(standIn.Context())
 		}

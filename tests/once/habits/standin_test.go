@@ -68,6 +68,23 @@ func TestAStoredHandlersNackRollsInTxBack(t *testing.T) {
 	db.AwaitOnce(t, "call 3")
 }
 
+func TestAMiddlewaresInTxAfterAStoredHandlersFailure(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.Default())
+	s := newService(t, db)
+	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			_, err := h(msg)
+
+			return nil, inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.Write(msg.Context(), err.Error()) })
+		}
+	})
+	s.startStored(t, func(*message.Message) error { return errInvalid })
+	s.deliver(t, "e1")
+	db.AwaitOnce(t, errInvalid.Error())
+}
+
 func TestALateGoroutineOfAFailedAttemptPublishesNothing(t *testing.T) {
 	t.Parallel()
 

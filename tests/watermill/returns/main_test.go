@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,6 +79,8 @@ type recorder struct {
 	mu     sync.Mutex
 	all    []*message.Message
 	isDown bool
+
+	failures atomic.Int32
 }
 
 func (r *recorder) Publish(_ string, messages ...*message.Message) error {
@@ -85,6 +88,8 @@ func (r *recorder) Publish(_ string, messages ...*message.Message) error {
 	defer r.mu.Unlock()
 
 	if r.isDown {
+		r.failures.Add(1)
+
 		return errors.New("the topic is missing")
 	}
 

@@ -56,3 +56,26 @@ func TestAnOutputWithARequestsMetadataIsResent(t *testing.T) {
 	require.Equal(t, "the repeated metadata", s.broker.await(t, 2).Metadata, request.Metadata)
 	require.Equal(t, "events whose outputs wait after the duplicate", countWaiting(), 0)
 }
+
+func TestAReturnedReplySurvivesAFailedResend(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t)
+	s.broker.setDown(true)
+
+	s.router.AddHandler("billing", "orders", s.orders, "replies", s.events, func(*message.Message) ([]*message.Message, error) {
+		reply := message.NewMessage("reply", nil)
+		reply.Metadata.Set(requestreply.OperationIDMetadataKey, "an earlier request")
+		reply.Metadata.Set(requestreply.HasErrorMetadataKey, "0")
+
+		return []*message.Message{reply}, nil
+	}).AddMiddleware(s.Inbox.Middleware)
+	running.Run(t, s.router)
+
+	require.Equal(t, "the ack", deliver(t, s.orders, message.NewMessage("e1", nil)), false)
+	require.Eventually(t, "two failed resends", func() bool { return s.broker.failures.Load() >= 3 })
+
+	s.broker.setDown(false)
+	require.Eventually(t, "the row's end", func() bool { return s.db.Count(t, "inbox_outputs") == 0 })
+	require.Equal(t, "replies", len(s.broker.messages()), 1)
+}
