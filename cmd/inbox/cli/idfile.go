@@ -57,7 +57,7 @@ func (r *idReader) read(file io.Reader) error {
 	text := bufio.NewReaderSize(transform.NewReader(file, decoder), headBytes)
 
 	head, err := text.Peek(headBytes)
-	if err != nil && err != io.EOF {
+	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 

@@ -1,20 +1,38 @@
 package routed
 
 import (
-	"unsafe"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Delay is the metadata in which Watermill's delay component says when a message is due.
-type Delay string
+// Delay is what Watermill's delay component had put on a message when that message arrived.
+type Delay struct {
+	until   string
+	arrived time.Time // zero if until is ""
+}
 
-// DelayOf returns the delay of a message, or "".
-func DelayOf(msg *message.Message) Delay { return Delay(msg.Metadata[delay.DelayedUntilKey]) }
+// DelayOf returns the delay of a message that has just arrived.
+func DelayOf(msg *message.Message) Delay {
+	until := msg.Metadata[delay.DelayedUntilKey]
+	if until == "" {
+		return Delay{}
+	}
 
-// Replaces reports whether d was set on a message, and not copied from a message that has the delay old. It compares
-// the strings' addresses: the text has whole seconds, so a short new delay can be equal to the old delay.
-func (d Delay) Replaces(old Delay) bool {
-	return d != "" && (d != old || unsafe.StringData(string(d)) != unsafe.StringData(string(old)))
+	return Delay{until: until, arrived: time.Now()}
+}
+
+// IsRenewedIn reports whether a copy of the message has got a new delay.
+func (d Delay) IsRenewedIn(copied *message.Message) bool {
+	until := copied.Metadata[delay.DelayedUntilKey]
+	if until == "" || until != d.until {
+		return until != ""
+	}
+
+	// The text has whole seconds, so a short new delay can end in the same second as the old delay.
+	end, endErr := time.Parse(time.RFC3339, until)
+	length, lengthErr := time.ParseDuration(copied.Metadata[delay.DelayedForKey])
+
+	return endErr == nil && lengthErr == nil && d.arrived.Add(length).Before(end.Add(time.Second))
 }

@@ -45,7 +45,8 @@ func (rs *Routers) Add(r *message.Router) {
 		unassigned:    make(map[string]int),
 		subscribers:   make(map[string]routed.Subscriber),
 	}
-	inspect.OnStart(r, followed.inspectSubscribers)
+	_ = inspect.OnStart(r, followed.inspectSubscribers) // which never fails
+
 	r.AddSubscriberDecorators(func(sub message.Subscriber) (message.Subscriber, error) {
 		return subscriber{sub, followed}, nil
 	})

@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -33,7 +32,7 @@ func (m *Messages) Check(
 	comesBack := topic != "" && topic == message.SubscribeTopicFromCtx(c.Context) &&
 		!areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker))
 	isSkipped := func(msg *message.Message) bool {
-		return !routed.DelayOf(msg).Replaces(c.Delay) && m.IsCopy(c.Context, msg, c.Event.Event)
+		return !c.Delay.IsRenewedIn(msg) && m.IsCopy(c.Context, msg, c.Event.Event)
 	}
 
 	if !comesBack || !slices.ContainsFunc(messages, isSkipped) {
@@ -52,7 +51,7 @@ func (m *Messages) Check(
 // share its metadata with the delivery, whose next attempt must remain the same event.
 func (m *Messages) MarkRetries(c *process.Call, messages []*message.Message) {
 	for i, msg := range messages {
-		if routed.DelayOf(msg).Replaces(c.Delay) && m.IsCopy(c.Context, msg, c.Event.Event) {
+		if c.Delay.IsRenewedIn(msg) && m.IsCopy(c.Context, msg, c.Event.Event) {
 			messages[i] = msg.CopyWithContext()
 			identity.MarkRetry(messages[i].Metadata, c.Event.Consumer)
 		}

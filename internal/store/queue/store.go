@@ -221,7 +221,8 @@ func (q *Queue) buildRows(
 
 	order := make(map[store.OrderingKey]bool)
 
-	for i, a := range found.resolved {
+	for i := range arrivals {
+		a := found.resolved[i]
 		content := wire.Stored{
 			Event:      a.Event.Event,
 			Topic:      topic,

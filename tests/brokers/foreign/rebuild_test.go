@@ -60,10 +60,10 @@ func TestKafkasToolRewindsOnlyAGroupWithoutMembers(t *testing.T) {
 }
 
 // The versions of an account are records without a key, in one partition.
-func TestTheKindOfSubscriberDecidesTheOrderOfAReplay(t *testing.T) {
+func TestAReplayKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 
-	for name, isPreset := range map[string]bool{"Watermill's subscriber keeps it": false, "a preset in its place loses it": true} {
+	for name, isPreset := range map[string]bool{"Watermill's subscriber keeps it": false, "a preset in its place keeps it": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
@@ -100,14 +100,9 @@ func TestTheKindOfSubscriberDecidesTheOrderOfAReplay(t *testing.T) {
 				if string(msg.Payload) == "1" {
 					defer close(newer)
 				} else { // the old version is slow
-					limit := time.Second
-					if isPreset {
-						limit = patience
-					}
-
 					select {
 					case <-newer:
-					case <-time.After(limit):
+					case <-time.After(time.Second):
 					}
 				}
 
@@ -121,7 +116,7 @@ func TestTheKindOfSubscriberDecidesTheOrderOfAReplay(t *testing.T) {
 			running.Run(t, router)
 
 			await(t, "the replay", func() bool { return len(appliedSoFar()) == len(versions) })
-			require.Equal(t, "the last version is applied last", appliedSoFar()[1] == "1", !isPreset)
+			require.Equal(t, "the last version is applied last", appliedSoFar()[1], "1")
 		})
 	}
 }

@@ -139,7 +139,7 @@ func startRouter(t *testing.T, ib *inbox.Inbox, mode string, sign signer) (broke
 		_, err := ib.AddConsumerHandler(router, mode, "orders", broker, handle)
 		require.OK(t, err)
 	case "Subscriber":
-		stored, err := ib.Subscriber(mode, broker)
+		stored, err := ib.Subscriber(mode, broker, inbox.WithConcurrency(16))
 		require.OK(t, err)
 
 		router.AddConsumerHandler(mode, "orders", stored, func(msg *message.Message) error {

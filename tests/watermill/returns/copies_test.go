@@ -15,12 +15,10 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-// past is the same delay for each retry, as for short delays within one second.
-var past = delay.Until(time.Now().Add(-time.Minute))
-
+// delayedCopy has so short a delay that its end often has the same text as the end of the previous delay.
 func delayedCopy(msg *message.Message) *message.Message {
 	retry := msg.CopyWithContext()
-	delay.Message(retry, past)
+	delay.Message(retry, delay.For(time.Millisecond))
 
 	return retry
 }
@@ -44,7 +42,7 @@ func TestADelayedCopyIsANewEventForItsConsumer(t *testing.T) {
 			return []*message.Message{delayedCopy(msg)}, nil
 		},
 		"the message itself": func(_ *service, msg *message.Message) ([]*message.Message, error) {
-			delay.Message(msg, past)
+			delay.Message(msg, delay.For(time.Millisecond))
 
 			return []*message.Message{msg}, nil
 		},
@@ -116,7 +114,11 @@ func TestACopyWithoutANewDelayStaysADuplicate(t *testing.T) {
 	}).AddMiddleware(s.Inbox.Middleware)
 	running.Run(t, s.router)
 
-	for i, msg := range []*message.Message{message.NewMessage("e1", nil), delayedCopy(message.NewMessage("e2", nil))} {
+	due := message.NewMessage("e2", nil)
+	due.Metadata.Set(delay.DelayedForKey, "1s")
+	due.Metadata.Set(delay.DelayedUntilKey, time.Now().UTC().Format(time.RFC3339))
+
+	for i, msg := range []*message.Message{message.NewMessage("e1", nil), due} {
 		deliver(t, s.orders, msg)
 		require.Equal(t, "the replay's ack", deliver(t, s.orders, s.broker.await(t, i+1)), true)
 	}
@@ -136,7 +138,7 @@ func TestAFailedRetryDoesNotChangeItsEvent(t *testing.T) {
 			return s.Write(msg.Context(), msg.UUID)
 		}
 
-		delay.Message(msg, past)
+		delay.Message(msg, delay.For(time.Millisecond))
 
 		return errors.Join(s.events.Publish("later", msg), errors.New("the database is busy"))
 	}).AddMiddleware(inbox.FailuresOnly(nil), middleware.Retry{MaxRetries: 1}.Middleware, s.Inbox.Middleware)
