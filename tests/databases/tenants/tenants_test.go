@@ -75,7 +75,8 @@ func start(t *testing.T, tenants map[string]*tenant) *tenantRouter {
 	publisher, err := watermillnats.NewPublisher(wmnats.PublisherConfig{URL: url, JetStream: stream}, watermill.NopLogger{})
 	require.OK(t, err)
 
-	subscriber, err := nats.NewSubscriber(wmnats.SubscriberConfig{URL: url, NatsOptions: watermillnats.Patiently, QueueGroupPrefix: "billing", JetStream: stream}, nil)
+	subscriber, err := nats.NewSubscriber(wmnats.SubscriberConfig{URL: url, NatsOptions: watermillnats.Patiently, QueueGroupPrefix: "billing", JetStream: stream}, nil,
+		nats.WithPrefetch(256))
 	require.OK(t, err)
 
 	router := running.NewRouter(t)

@@ -83,7 +83,7 @@ func TestImport(t *testing.T) {
 			"event_id,n\na,1\n,2\n":        {"line 3", "not an id"},
 			"A title\nevent_id\na\n\"b\nc": {"line 4", "quote"},
 			"event_id,n\na,1\nTotal,1\n":   {"line 3", "Total"},
-			"event_id,amount\na,1\rb\n":    {"line 3", "quote a cell"},
+			"event_id,n\na,1\rb\n":         {"line 3", "quote a cell"},
 			"id,event\n1,a\n":              {"line 1", "--column"},
 			"Processed events\na\n007\n":   {"line 1", "header"},
 			"event_id\na\nM\xfcller-17\n":  {"line 3", "UTF-8"},
