@@ -25,8 +25,10 @@ func (s *Session) NeedsLongerTurns() bool { return errors.Is(s.knownFailure(), e
 // savepoints, and records which savepoints the statement overtakes. mayConflict says that the statement may write or
 // lock rows.
 func (sc *Scope) checkOvertaking(mayConflict bool) error {
+	from := caller{session: sc.session}
+
 	for sp := sc.savepoint; sp != nil; sp = sp.parent {
-		if err := sc.session.failIfOvertaken(sp); err != nil {
+		if err := sc.session.failIfOvertaken(sp, &from); err != nil {
 			return err
 		}
 
@@ -46,22 +48,25 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 // to write or lock rows before they have ended. An InTx is overtaken only by another InTx, and not by a statement,
 // because the statement may come from a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
-	for _, sp := range sc.session.savepoints {
+	from := caller{session: sc.session}
+
+	for sp, isAround := range sc.session.openAround(sc.savepoint) {
 		canBeOvertaken := sp.used || (sp.ofInTx && byInTx)
-		if sp.contains(sc.savepoint) || !canBeOvertaken {
+		if isAround || !canBeOvertaken {
 			continue
 		}
 
-		if goroutine := sc.session.goroutine(); !slices.Contains(sp.overtakenBy, goroutine) {
-			sp.overtakenBy = append(sp.overtakenBy, goroutine)
+		// Two goroutines are enough, because at least one of them differs from the goroutine that continues.
+		if len(sp.overtakenBy) < 2 && !slices.Contains(sp.overtakenBy, from.goroutine()) {
+			sp.overtakenBy = append(sp.overtakenBy, from.goroutine())
 		}
 	}
 }
 
 // failIfOvertaken fails the session if another goroutine has overtaken sp. The calling goroutine's own writes do not
 // count: if they conflicted with sp, the goroutine would wait for itself for ever on a pool.
-func (s *Session) failIfOvertaken(sp *savepoint) error {
-	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != s.goroutine() }) {
+func (s *Session) failIfOvertaken(sp *savepoint, from *caller) error {
+	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != from.goroutine() }) {
 		return nil
 	}
 

@@ -61,3 +61,66 @@ func TestOvertakingDependsOnTheGoroutineThatContinues(t *testing.T) {
 
 	f.is(<-done, ErrMustRetry)
 }
+
+// countingOwner counts how often the session identifies a goroutine, which may read the stack.
+type countingOwner struct{ questions int }
+
+func (o *countingOwner) IsCalling() bool {
+	o.questions++
+
+	return true
+}
+
+func TestOpenTransactionsAddNoReadsOfTheStack(t *testing.T) {
+	t.Parallel()
+
+	for name, next := range map[string]func(f *fixture, outer, latest *Scope) *Scope{
+		"side by side":      func(f *fixture, outer, _ *Scope) *Scope { return f.beginIn(outer) },
+		"inside each other": func(f *fixture, _, latest *Scope) *Scope { return f.beginIn(latest) },
+		"of InTx": func(f *fixture, _, _ *Scope) *Scope {
+			inner, err := f.scope.BeginInTx()
+			f.ok(err)
+
+			return inner
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			questionsPerTx := func(count int) int {
+				f, owner := newFixture(t, fakedb.Engine{}), new(countingOwner)
+				f.session.RecogniseOwner(owner)
+
+				outer := f.beginIn(f.scope)
+				latest := outer
+
+				for range count {
+					latest = next(f, outer, latest)
+					f.ok(f.exec(latest, insert))
+					f.ok(f.exec(outer, insertB))
+				}
+
+				return owner.questions / count
+			}
+
+			if few, many := questionsPerTx(20), questionsPerTx(200); many > 2*few {
+				t.Errorf("each of 20 transactions identifies its goroutine %d times, and each of 200 %d times", few, many)
+			}
+		})
+	}
+}
+
+func TestOvertakingByAnotherGoroutineCountsAfterOwnWrites(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, fakedb.Engine{})
+		inner := f.beginIn(f.scope)
+
+		f.ok(f.exec(inner, insert))
+		f.ok(f.exec(f.scope, insertB))
+		f.ok(f.exec(f.scope, insertB))
+		f.ok(<-f.execElsewhere(insertB))
+		f.is(f.exec(inner, insert), ErrMustRetry)
+	})
+}

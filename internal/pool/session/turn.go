@@ -160,3 +160,20 @@ func (s *Session) goroutine() string {
 
 	return call.Goroutine()
 }
+
+// caller identifies the calling goroutine for a loop over savepoints. That may read the stack, so it happens only on
+// demand, and only once.
+type caller struct {
+	session *Session
+	id      string
+	isKnown bool
+}
+
+func (c *caller) goroutine() string {
+	if !c.isKnown {
+		c.id = c.session.goroutine()
+		c.isKnown = true
+	}
+
+	return c.id
+}

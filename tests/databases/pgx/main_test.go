@@ -27,13 +27,13 @@ type service struct {
 	effects pgx.Identifier
 }
 
-func newService(t *testing.T, connections int32, opts ...inbox.Option) *service {
+func newService(t testing.TB, connections int32, opts ...inbox.Option) *service {
 	t.Helper()
 
 	return newConfiguredService(t, func(config *pgxpool.Config) { config.MaxConns = connections }, opts...)
 }
 
-func newConfiguredService(t *testing.T, configure func(*pgxpool.Config), opts ...inbox.Option) *service {
+func newConfiguredService(t testing.TB, configure func(*pgxpool.Config), opts ...inbox.Option) *service {
 	t.Helper()
 
 	db := testdb.OpenWithEffects(t, testdb.PGX)
@@ -49,7 +49,7 @@ func newConfiguredService(t *testing.T, configure func(*pgxpool.Config), opts ..
 	return newServiceOn(t, db, pool, opts...)
 }
 
-func newServiceOn(t *testing.T, db *testdb.DB, pool *pgxpool.Pool, opts ...inbox.Option) *service {
+func newServiceOn(t testing.TB, db *testdb.DB, pool *pgxpool.Pool, opts ...inbox.Option) *service {
 	t.Helper()
 	t.Cleanup(pool.Close)
 
