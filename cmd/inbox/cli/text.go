@@ -2,9 +2,12 @@ package cli
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // plural returns a number with a regular noun.
@@ -71,4 +74,25 @@ func quoteFirstNames(names []string) string {
 	}
 
 	return list
+}
+
+// plainWord matches a text in which no character means anything to a shell.
+var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+
+// shellWord returns a text for a suggested command, so that a POSIX shell reads it as one word and runs no part of it.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+
+	return "'" + strings.ReplaceAll(bridge.Escape(text), "'", `'\''`) + "'"
+}
+
+// shellArgument is like shellWord, and also keeps the suggested command from taking the text for a flag.
+func shellArgument(text string) string {
+	if strings.HasPrefix(text, "-") {
+		return "-- " + shellWord(text)
+	}
+
+	return shellWord(text)
 }

@@ -29,15 +29,24 @@ const (
 	getsAnEvent role = "event"
 	getsAKiller role = "killer"
 	hangs       role = "hang"
+
+	hasAnOddName role = "odd" // gets an event as oddConsumer
 )
+
+const oddConsumer = "billing $(echo eu)"
 
 // run does not wait for Inbox.Run, like a program with `go ib.Run(ctx)`.
 func (r role) run(ib *inbox.Inbox) error {
 	ctx := context.Background()
 	router, broker := message.NewDefaultRouter(nil), running.NewBroker()
 
+	consumer := "billing"
+	if r == hasAnOddName {
+		consumer = oddConsumer
+	}
+
 	router.AddMiddleware(ib.Middleware)
-	router.AddConsumerHandler("billing", "orders", broker, func(*message.Message) error {
+	router.AddConsumerHandler(consumer, "orders", broker, func(*message.Message) error {
 		if r == getsAKiller {
 			return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		}
