@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -154,9 +155,21 @@ func (m *matcher) matchesRow(e *inbox.Entry) bool {
 		return true
 	}
 
-	return (m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
-		(m.Source == "" || m.Source == e.Event.Source) &&
-		(m.ID == "" || m.ID == e.Event.ID)
+	return m.matchesNames(e)
+}
+
+// matchesNames reports whether a row has the query's consumer, source and id. A row may hold only the printable form of
+// a long or unprintable value, and several values can share that form, so the key decides if the texts differ.
+func (m *matcher) matchesNames(e *inbox.Entry) bool {
+	named := inbox.Event{
+		Consumer: cmp.Or(m.Consumer, e.Event.Consumer),
+		Source:   cmp.Or(m.Source, e.Event.Source),
+		ID:       cmp.Or(m.ID, e.Event.ID),
+		Time:     e.Key.Time(),
+	}
+	hasSameTexts := named.Consumer == e.Event.Consumer && named.Source == e.Event.Source && named.ID == e.Event.ID
+
+	return hasSameTexts || inbox.KeyOf(named) == e.Key
 }
 
 // isMissingFromKeys reports whether the query has Keys, and key is not among them.

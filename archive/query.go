@@ -17,10 +17,9 @@ import (
 type Query struct {
 	// Keys selects the rows with any of these keys, in one pass.
 	Keys []inbox.Key
-	// Consumer, Source and ID select rows by these values; an empty field matches every row. If only one or two are
-	// set, they are compared with the values in the row. Rows of processed events hold printable forms of up to 255
-	// bytes (see [inbox.Entry]), so longer or unprintable values are only found with all three, or with Keys. Also use
-	// Keys to find an event with an empty source.
+	// Consumer, Source and ID select rows by these values; an empty field matches every row. Rows of processed events
+	// hold printable forms of up to 255 bytes (see [inbox.Entry]), so if several of an event's values are longer or
+	// unprintable, set all of these values. Use Keys to find an event with an empty source.
 	Consumer, Source, ID string
 	// From and To limit the time of the rows; To is exclusive, and the zero time is no limit. A row's time is the
 	// event's own time if the key contains it (UUIDv7, ULID, inbox.WithEventTime), otherwise when the event was

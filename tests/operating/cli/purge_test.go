@@ -77,3 +77,28 @@ func TestPartitions(t *testing.T) {
 		requireLine(t, complaint, "no partitions")
 	})
 }
+
+func TestTheArchiveFindsLongAndUnprintableIDs(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t, testdb.Open(t, testdb.SQLite))
+	s.broken = false
+
+	long := strings.Repeat("x", 300)
+	ids := []string{long + "1", long + "2", "order\u00a017"}
+
+	for _, id := range ids {
+		s.deliver(t, id)
+	}
+
+	bucket := "file://" + t.TempDir()
+	s.run(t, done, "archive", "export", bucket, "--older-than=0s")
+
+	for _, id := range ids {
+		out, _ := s.run(t, done, "archive", "search", bucket, "--id", id, "--json")
+		require.Equal(t, "key", object(t, out)["key"], any(keyOf(id)))
+		s.run(t, negative, "archive", "search", bucket, "--id", id, "--consumer=mailer")
+	}
+
+	s.run(t, negative, "archive", "search", bucket, "--id", long+"3")
+}
