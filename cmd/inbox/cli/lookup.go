@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/google/uuid"
@@ -47,7 +48,7 @@ func (a *app) lookUpNames(
 //
 //  1. The name is a key, or gives a key together with --consumer and --source. If that key is on record, its event is
 //     the candidate.
-//  2. The name is an id that contains a time, or the scope has all states. The name then gets its own query.
+//  2. The name is an id that contains a time. The name then gets its own query, which uses an index.
 //  3. All remaining names share one pass over the events in the scope's states, see addFromListings.
 func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []string) (map[string][]inbox.Entry, error) {
 	candidates := make(map[string][]inbox.Entry)
@@ -58,9 +59,7 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 
 		switch {
 		case err != nil || len(found) > 0: // no further lookup is needed
-		// Look the id up by itself if it contains a time, because an index then finds it. Do the same if the scope has
-		// all states, because then there is no listing that is shorter than the table.
-		case isTimed(name) || s.states == nil:
+		case isTimed(name):
 			found, err = collect(ib.Entries(ctx, inbox.Filter{EventID: name, Brief: true}))
 			found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return !hasID(e, name) })
 		default:
@@ -87,12 +86,19 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 	return candidates, nil
 }
 
-// addFromListings reads all events in the scope's states, and adds an event to the candidates of each name that is its
-// id. unindexed maps an id as the table may store it to the names that the user has given for it.
+// addFromListings reads the scope's listings, and adds an event to the candidates of each name that is its id.
+// unindexed maps an id as the table may store it to the names that the user has given for it.
 func (s *scope) addFromListings(
 	ctx context.Context, ib *inbox.Inbox, unindexed map[string][]string, candidates map[string][]inbox.Entry,
 ) error {
-	for _, listing := range s.listings() {
+	names := slices.Concat(slices.Collect(maps.Values(unindexed))...)
+
+	listings, err := s.listings(ctx, ib, names)
+	if err != nil {
+		return err
+	}
+
+	for _, listing := range listings {
 		for e, err := range ib.Entries(ctx, listing) {
 			if err != nil {
 				return err

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"context"
 	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // scope limits the events that a key or an event id may refer to.
@@ -32,8 +34,18 @@ func (s *scope) contains(e inbox.Entry) bool {
 	return (inState || isUnpublished) && ofConsumer && ofSource
 }
 
-// listings returns filters that together cover the scope's states. An event may be in several listings.
-func (s *scope) listings() (filters []inbox.Filter) {
+// listings returns filters that together cover the scope's events with these ids. The filters may also select other
+// events, and an event may be in several listings.
+func (s *scope) listings(ctx context.Context, ib *inbox.Inbox, ids []string) (filters []inbox.Filter, err error) {
+	if s.states == nil { // no listing of all states is shorter than the table, so let the database compare the ids
+		keys, err := bridge.KeysOfIDs[inbox.Key](ctx, ib, ids)
+		if err != nil || len(keys) == 0 {
+			return nil, err
+		}
+
+		return []inbox.Filter{{Keys: keys, Brief: true}}, nil
+	}
+
 	for _, state := range s.states {
 		filters = append(filters, inbox.Filter{State: state, Brief: true})
 	}
@@ -42,5 +54,5 @@ func (s *scope) listings() (filters []inbox.Filter) {
 		filters = append(filters, inbox.Filter{Unpublished: true, Brief: true})
 	}
 
-	return filters
+	return filters, nil
 }

@@ -3,6 +3,8 @@ package mysql
 import (
 	"context"
 	"encoding/hex"
+	"slices"
+	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -13,14 +15,29 @@ import (
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
 // key), its label, the number of bytes read, and whether the row has all fragments of the text.
 
-// Search finds the events whose id is any of ids, which are the spellings of one id. It reads all rows between the two
-// keys.
+// Search finds the events whose id is any of ids. It reads all rows between the two keys.
 func (Engine) Search(
-	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+	ctx context.Context, tx *store.Tx, ids []string, lowest, highest identity.Key,
 ) (found []identity.Key, err error) {
-	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT l.key FROM {ledger} AS l WHERE l.event_id IN (?, ?, ?) AND l.key BETWEEN ? AND ?`,
-		ids[0], ids[1], ids[2], lowest[:], highest[:])
+	const maxIDs = 65_000 // a statement can have 65,535 parameters
+
+	for chunk := range slices.Chunk(ids, maxIDs) {
+		args := []any{lowest[:], highest[:]}
+		for _, id := range chunk {
+			args = append(args, id)
+		}
+
+		keys, err := store.Rows(ctx, tx, store.ScanValue[identity.Key],
+			`SELECT l.key FROM {ledger} AS l
+			WHERE l.key BETWEEN ? AND ? AND l.event_id IN (?`+strings.Repeat(", ?", len(chunk)-1)+`)`, args...)
+		if err != nil {
+			return nil, err
+		}
+
+		found = append(found, keys...)
+	}
+
+	return found, nil
 }
 
 // ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to

@@ -14,18 +14,18 @@ import (
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
 // key), its label, the number of bytes read, and whether the row has all fragments of the text.
 
-// Search finds the events whose id is any of ids, which are the spellings of one id. It allows a sequential scan,
-// because the range of keys may cover most of the table.
+// Search finds the events whose id is any of ids. It allows a sequential scan, because the range of keys may cover
+// most of the table. IS TRUE makes the ids a hash table instead of a join, which might compare each row with each id.
 func (Engine) Search(
-	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+	ctx context.Context, tx *store.Tx, ids []string, lowest, highest identity.Key,
 ) (found []identity.Key, err error) {
 	if err := tx.Run(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
 		return nil, err
 	}
 
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`,
-		ids[0], ids[1], ids[2], lowest.String(), highest.String())
+		`SELECT key FROM {ledger} WHERE (event_id IN (SELECT unnest($1::text[]))) IS TRUE AND key BETWEEN $2 AND $3`,
+		textArray(ids)[0], lowest.String(), highest.String())
 }
 
 // ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to

@@ -14,14 +14,14 @@ import (
 // search for a text returns an [operator.Candidate] for each row that it has read: the row's position (time, seq and
 // key), its label, the number of bytes read, and whether the row has all fragments of the text.
 
-// Search finds the events whose id is any of ids, which are the spellings of one id. It reads all rows between the two
-// keys.
+// Search finds the events whose id is any of ids. It reads all rows between the two keys.
 func (Engine) Search(
-	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+	ctx context.Context, tx *store.Tx, ids []string, lowest, highest identity.Key,
 ) (found []identity.Key, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`,
-		ids[0], ids[1], ids[2], lowest[:], highest[:])
+		`SELECT key FROM {ledger}
+		WHERE event_id IN (SELECT {0} FROM json_each(?1) AS r) AND key BETWEEN ?2 AND ?3`,
+		list(ids, func(id string) []string { return []string{id} }), lowest[:], highest[:])
 }
 
 // ScanDeadLetters returns a page of dead letters, newest first. It reads their messages only if there is a text to

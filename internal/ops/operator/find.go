@@ -71,7 +71,7 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	lowest, highest := identity.KeyRange(id)
 
 	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
-		keys, err := o.Search(ctx, tx, producer.Spellings(identity.Printable(id)), lowest, highest)
+		keys, err := o.Search(ctx, tx, storedForms(id), lowest, highest)
 		if err != nil {
 			return nil, err
 		}
@@ -83,6 +83,27 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
 
 	return entries, err
+}
+
+// KeysOfIDs returns the keys of the events that may have any of these ids, in one scan of the table.
+func (o *Operator) KeysOfIDs(ctx context.Context, ids []string) ([]identity.Key, error) {
+	forms := storedForms(ids...)
+
+	return store.Gather(ctx, o.db, func(tx *store.Tx) ([]identity.Key, error) {
+		return o.Search(ctx, tx, forms, identity.Key{}, identity.LastKey)
+	})
+}
+
+// storedForms returns the distinct texts that the table may hold for these ids.
+func storedForms(ids ...string) (forms []string) {
+	for _, id := range ids {
+		spellings := producer.Spellings(identity.Printable(id))
+		forms = append(forms, spellings[:]...)
+	}
+
+	slices.Sort(forms)
+
+	return slices.Compact(forms)
 }
 
 // preferExactID removes the other spellings of id, for each consumer and source that has an event with exactly this id.

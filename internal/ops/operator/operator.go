@@ -65,9 +65,9 @@ type Statements interface {
 	ScanResults(
 		ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, fragments [][]byte,
 	) ([]Candidate, error)
-	// Search returns the keys of events between lowest and highest whose printable id is among ids, the spellings of
-	// one id. It reads all events in that range.
-	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
+	// Search returns the keys of events between lowest and highest whose printable id is among ids. It reads all
+	// events in that range.
+	Search(ctx context.Context, tx *store.Tx, ids []string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
 	// Heads returns the first bytes of encoded messages, in any order.
