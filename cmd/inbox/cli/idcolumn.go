@@ -27,8 +27,8 @@ func findIDColumn(header []string, name string) (int, error) {
 
 	hasSecondMatch := slices.ContainsFunc(header[i+1:], isID)
 	if hasSecondMatch || (name == "" && mayBeRowID(header, i)) {
-		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column; "+
-			"that imports all rows, unless you select the consumer's finished events with --where COLUMN=VALUE", header)
+		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column, "+
+			"and select the consumer's finished events with --where COLUMN=VALUE", header)
 	}
 
 	return i, nil

@@ -64,7 +64,7 @@ func (r *idReader) read(file io.Reader) error {
 	if start := jsonStart.FindSubmatch(head); start != nil {
 		isArray := len(start[1]) > 0
 
-		return r.readJSON(text, isArray)
+		return r.readJSON(&rowLimit{text: text}, isArray)
 	}
 
 	lines := strings.Split(string(head), "\n")
@@ -77,13 +77,16 @@ func (r *idReader) read(file io.Reader) error {
 		return err
 	}
 
-	for range headerLine {
-		if _, err := text.ReadString('\n'); err != nil && err != io.EOF {
+	for n := range headerLine {
+		switch _, err := text.ReadSlice('\n'); {
+		case errors.Is(err, bufio.ErrBufferFull):
+			return fmt.Errorf("line %d: the header is longer than %d KiB", n+1, headBytes>>10)
+		case err != nil && err != io.EOF:
 			return err
 		}
 	}
 
-	return r.readRows(newCSVReader(text, delimiter), headerLine)
+	return r.readRows(&rowLimit{text: text}, delimiter, headerLine)
 }
 
 // findHeader looks for the line that names the id column, and sets r.header and r.column from it. It returns the line's
@@ -146,13 +149,18 @@ func (r *idReader) countTitles(lines []string) error {
 var fillerLine = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
 	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
-func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
+func (r *idReader) readRows(text *rowLimit, delimiter rune, headerLine int) error {
+	rows := newCSVReader(text, delimiter)
+
 	for {
 		var malformed *csv.ParseError
 
+		text.rowStart = rows.InputOffset()
 		cells, err := rows.Read()
 
 		switch {
+		case text.isExceeded:
+			return errLongRow
 		case err == io.EOF: // not errors.Is: a wrapped EOF means a broken connection, not the end of the file
 			return nil
 		case errors.As(err, &malformed):
@@ -221,6 +229,10 @@ func (r *idReader) checkRow(cells []string) error {
 	}
 
 	id := cells[r.column]
+	if len(id) > maxIDBytes {
+		return errLongID
+	}
+
 	isColumnName := (id != "" && slices.Contains(r.header, id)) || idColumn.MatchString(bridge.FoldName(id))
 
 	switch {

@@ -14,14 +14,21 @@ import (
 var jsonStart = regexp.MustCompile(`^\s*(?:(\[)\s*[\[\]{"]|\{\s*")`)
 
 // readJSON reads an array or a stream of objects as rows.
-func (r *idReader) readJSON(text io.Reader, array bool) error {
+func (r *idReader) readJSON(text *rowLimit, array bool) error {
 	objects := json.NewDecoder(text)
 	if array {
 		_, _ = objects.Token() // jsonStart has matched the bracket
 	}
 
 	for n := 1; objects.More(); n++ {
-		if err := r.readObject(objects); err != nil {
+		text.rowStart = objects.InputOffset()
+
+		err := r.readObject(objects)
+		if text.isExceeded {
+			err = errLongRow
+		}
+
+		if err != nil {
 			return fmt.Errorf("object %d: %w", n, err)
 		}
 	}

@@ -39,7 +39,9 @@ first is imported, and you can repeat the import. Running services must keep
 their own duplicate check meanwhile: see docs/renaming.md.
 
 Export only this consumer's finished events, or select them with --where, which
-tests only equality. With --column or --where, other columns are not checked.
+tests only equality. Any other column may mark unfinished events, so name it
+with --ignore, unless it is a time such as processed_at and has only real dates.
+A row may have 16 MiB, and an id 256 KiB.
 
 The consumer, the source and the spelling of the ids are compared with what the
 service has recorded, and a mismatch imports nothing. A service with
@@ -74,7 +76,8 @@ WithEventTime must call Inbox.Import instead.`,
 		"the file's `COLUMNS` that do not matter, separated by commas")
 	c.Flags().BoolVar(&im.dryRun, "dry-run", false,
 		"only check the ids, and show the first ids as they would be stored")
-	c.Flags().BoolVar(&im.force, "force", false, "import although the ids do not match what the service has recorded")
+	c.Flags().BoolVar(&im.force, "force", false,
+		"import although the ids look rounded, or do not match what the service has recorded")
 
 	return c
 }
@@ -116,10 +119,6 @@ func (im importer) run(ctx context.Context) error {
 			im.rows.similar)
 	}
 
-	if len(im.rows.unnamed) > 0 {
-		fmt.Fprintf(im.err, "warning: ignoring the columns %q\n", im.rows.unnamed)
-	}
-
 	result.First, err = im.check(ctx, ib, im.readSpool(spool, "compared", result.Read))
 	if err != nil {
 		return err
@@ -139,9 +138,20 @@ func (im importer) run(ctx context.Context) error {
 type importResult struct {
 	Read     int64    `json:"read"`
 	Imported int64    `json:"imported"`
-	Skipped  int64    `json:"skipped,omitempty"` // the number of rows that --where has left out
+	Repeated int64    `json:"repeated,omitempty"` // the number of ids that the input has had before
+	Skipped  int64    `json:"skipped,omitempty"`  // the number of rows that --where has left out
 	Column   string   `json:"column,omitempty"`
 	First    []string `json:"first,omitempty"`
+}
+
+// summary counts repeated ids apart, because operators take the ids on record as proof that the ids are right.
+func (r importResult) summary() string {
+	text := fmt.Sprintf("%d ids imported, %d already on record", r.Imported, r.Read-r.Repeated-r.Imported)
+	if r.Repeated > 0 {
+		text += fmt.Sprintf(", %d repeated in the input", r.Repeated)
+	}
+
+	return text
 }
 
 // check compares the events with what the service has recorded, and returns the first ids as they will be stored.
@@ -209,7 +219,7 @@ func (im importer) report(r importResult) error {
 
 		lines = append(lines, fmt.Sprintf("%d ids are valid; nothing was imported", r.Read))
 	} else {
-		lines = append(lines, fmt.Sprintf("%d ids imported, %d already on record", r.Imported, r.Read-r.Imported))
+		lines = append(lines, r.summary())
 	}
 
 	if r.Skipped > 0 {

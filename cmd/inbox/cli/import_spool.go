@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"iter"
 	"math"
@@ -19,17 +20,22 @@ import (
 )
 
 // fillSpool validates the ids of --query or of the file, and writes one per line to the spool, which is the temporary
-// file that the later passes of an import read. It sets Read, Skipped and Column in the result.
+// file that the later passes of an import read. It sets Read, Repeated, Skipped and Column in the result.
 func (im importer) fillSpool(ctx context.Context, spool io.Writer) (result importResult, err error) {
 	lines := bufio.NewWriter(spool)
 	bar := im.progress("checked", unknownTotal)
 	defer bar.end()
+
+	var hashes []uint64 // to count repeated ids, in far less memory than the ids need
+
+	seed := maphash.MakeSeed()
 
 	add := func(id string) error {
 		if err := errors.Join(ctx.Err(), checkID(id)); err != nil {
 			return err
 		}
 
+		hashes = append(hashes, maphash.String(seed, id))
 		result.Read++
 		bar.at(result.Read)
 
@@ -51,6 +57,8 @@ func (im importer) fillSpool(ctx context.Context, spool io.Writer) (result impor
 		return result, err
 	}
 
+	slices.Sort(hashes)
+	result.Repeated = result.Read - int64(len(slices.Compact(hashes)))
 	result.Skipped = im.rows.skipped
 
 	return result, lines.Flush()
@@ -89,11 +97,15 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 		text = file
 	}
 
-	var list headerHint
+	var (
+		list    headerHint
+		numbers rounding
+	)
 
 	r := idReader{
 		add: func(id string) error {
 			list.note(id)
+			numbers.note(id)
 
 			return add(id)
 		},
@@ -106,6 +118,10 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 	}
 
 	if err := r.read(text); err != nil {
+		return "", err
+	}
+
+	if err := numbers.check(); err != nil && !im.force {
 		return "", err
 	}
 

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,9 +14,9 @@ import (
 // of other consumers and sources. If their ids were imported, the consumer would skip these events for ever.
 //
 // Any column besides the ids may mark such rows, so a file with other columns is refused until the operator decides:
-// --where selects rows, --ignore names columns that do not matter, and --column accepts all rows. For example, a file
-// with the columns event_id and status needs --where status=done, --ignore status or --column event_id. A timestamp
-// such as processed_at needs no decision, see isPlainTime.
+// --where selects rows, and --ignore names columns that do not matter. For example, a file with the columns event_id
+// and status needs --where status=done or --ignore status. A timestamp such as processed_at needs no decision if it
+// holds a real date.
 type rowFilter struct {
 	// These fields are the flags of the same names.
 	column        string
@@ -27,7 +26,6 @@ type rowFilter struct {
 	skipped int64    // the number of rows that --where has left out
 	values  []string // the first values that --where has skipped
 	similar string   // a skipped value that differs from the wanted value only in case or punctuation
-	unnamed []string // the other columns that no flag names
 }
 
 // selects reports whether to import a row: the row must meet every condition of --where, and pass checkOtherColumns.
@@ -78,27 +76,12 @@ func (f *rowFilter) skip(value, wanted string) {
 	}
 }
 
-var (
-	// timeColumn matches the normalized names of timestamps that every finished event has, such as processed_at but not
-	// failed_at.
-	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|` +
-		`inserted|updated|occurred|seen|)` +
-		`(at|on|date|time|datetime|timestamp|ts|)(utc)?$`)
-	// A date in any format has at least four digits. The years 0, 1 and 1970 stand for "never". Such a year comes
-	// first or after up to three short parts, as in "1970-01-01" and "Thu, 01 Jan 1970".
-	date  = regexp.MustCompile(`(\d.*){4}`)
-	never = regexp.MustCompile(`^(\w{1,3}[-/., ]+){0,3}(0000|0001|1970)`)
-)
-
-// checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with
-// --column or --where. An accepted column that no flag names goes into f.unnamed, for a warning.
+// checkOtherColumns refuses a row with a column that could change its meaning, unless a flag names that column.
 //
 // tested has the indexes of the columns that --where names. The error quotes no cells, because a column may hold
 // payloads.
 func (f *rowFilter) checkOtherColumns(header []string, idIndex int, tested []int, cells []string) error {
-	var undecided []string
-
-	operatorHasDecided := f.column != "" || len(f.where) > 0
+	var undecided, undated []string
 
 	for i, name := range header {
 		label := cmp.Or(name, strconv.Itoa(i+1))
@@ -107,26 +90,24 @@ func (f *rowFilter) checkOtherColumns(header []string, idIndex int, tested []int
 		switch {
 		// A column needs no decision if a flag covers it, if it holds the ids, or if it has no name and no value.
 		case ignored || slices.Contains(tested, i) || i == idIndex || (name == "" && cells[i] == ""):
-		case !operatorHasDecided && !isPlainTime(name, cells[i]):
+		case !isTimeColumn(name):
 			undecided = append(undecided, label)
-		case !slices.Contains(f.unnamed, label):
-			f.unnamed = append(f.unnamed, label)
+		case !isRealDate(cells[i]):
+			undated = append(undated, label)
 		}
 	}
 
-	if undecided == nil {
+	switch {
+	case undecided != nil:
+		return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, "+
+			"which would be skipped for ever. Export only the ids of finished events, "+
+			"or select rows with --where COLUMN=VALUE, and name the columns that do not matter with --ignore COLUMN",
+			undecided)
+	case undated != nil:
+		return fmt.Errorf("the columns %q have no date between %d and now, so the event may be unfinished, "+
+			"and would be skipped for ever. Remove such rows, or select rows with --where COLUMN=VALUE; "+
+			"if their events are finished, add --ignore COLUMN", undated, firstRealYear)
+	default:
 		return nil
 	}
-
-	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, "+
-		"which would be skipped for ever. Export only the ids of finished events, "+
-		"or select rows with --where COLUMN=VALUE, or import all rows with --column %q or --ignore COLUMN",
-		undecided, header[idIndex])
-}
-
-// isPlainTime reports whether a cell holds a real date in a column such as processed_at, so that it cannot mark an
-// unfinished event.
-func isPlainTime(column, value string) bool {
-	return column != "" && timeColumn.MatchString(bridge.FoldName(column)) && date.MatchString(value) &&
-		!never.MatchString(value)
 }

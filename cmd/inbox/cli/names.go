@@ -10,7 +10,8 @@ import (
 )
 
 const namesHelp = `Name events by key or by event id; "-" reads a list, a CSV file or the output of
---json from standard input. If an id is ambiguous, add --consumer or --source.`
+--json from standard input. If an id is ambiguous, add --consumer or --source.
+A row of the input may have 16 MiB, and an id 256 KiB.`
 
 // readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is
 // standard input.

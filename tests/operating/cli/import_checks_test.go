@@ -161,7 +161,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 		for text, words := range map[string][]string{
 			"uuid,msg_id\na,b":                     {"line 1", "msg_id", "--column"},
 			"uuid,external_id\na,b":                {"line 1", "--column"},
-			"event_id,failed_at\na,2025-05-01":     {"line 2", "failed_at", `--column "event_id"`},
+			"event_id,failed_at\na,2025-05-01":     {"line 2", "failed_at", "--ignore"},
 			`[{"event_id":"a","state":"pending"}]`: {"object 1", "state", "--where"},
 			"event_id\n\\N":                        {"line 2", "not an id"},
 		} {
@@ -181,9 +181,8 @@ func TestImportComparesWithTheService(t *testing.T) {
 			"event_id,processed\n1,2025-05-01\n2,0001-01-01": {"line 3", "processed"},
 		} {
 			s.refuses(t, usage, importing(writeFile(t, text), "--force"), append(words, "--where", "--ignore")...)
-
-			_, warning := s.run(t, done, importing(writeFile(t, text), "--column=event_id", "--dry-run")...)
-			requireHas(t, warning, "ignoring the columns", words[1])
+			s.refuses(t, usage, importing(writeFile(t, text), "--column=event_id"), words...)
+			s.run(t, done, importing(writeFile(t, text), "--ignore", strings.Trim(words[1], `"`), "--dry-run")...)
 		}
 
 		for _, date := range []string{"2025-05-01 12:00:00.0001+00", "01.05.2025 12:00", "5/1/25", "May 1 2025", "1746100800"} {
@@ -194,8 +193,9 @@ func TestImportComparesWithTheService(t *testing.T) {
 		wide := writeFile(t, "id,event_id,consumer,status,payload,at\n1,a,billing,done,secret,2025-05-01 12:00:00+00\n2,b,billing,new,secret,")
 		billing := importing(wide, "--column=event_id", "--where=consumer=billing", "--dry-run")
 
-		out, ignored := s.run(t, done, append(billing, "--where=status=done")...)
-		requireHas(t, ignored, `["id" "payload" "at"]`)
+		s.refuses(t, usage, billing, `["id" "status" "payload"]`)
+
+		out, _ := s.run(t, done, append(billing, "--where=status=done", "--ignore=id,payload")...)
 		requireHas(t, out, "stored:\n  a\n1 ids are valid")
 
 		s.refuses(t, usage, importing(shared), "line 2", "consumer", "--where")
@@ -238,7 +238,8 @@ func TestTheAdviceForAnUnclearColumnLeavesFailedEventsOut(t *testing.T) {
 		file := writeFile(t, "id,event_id,status\n1,"+importedUUID+",done\n2,"+failed+",failed\n")
 
 		s.refuses(t, usage, importing(file), "--column", "--where")
-		s.run(t, done, importing(file, "--column=event_id", "--where=status=done")...)
+		s.refuses(t, usage, importing(file, "--column=event_id"), "status", "--where", "--ignore")
+		s.run(t, done, importing(file, "--column=event_id", "--where=status=done", "--ignore=id")...)
 		require.Equal(t, "the finished event is skipped", s.skips(t, importedUUID), true)
 		require.Equal(t, "the failed event is skipped", s.skips(t, failed), false)
 	})

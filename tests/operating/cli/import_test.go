@@ -65,7 +65,7 @@ func TestImport(t *testing.T) {
 			"event_id\na\n" + uuid: false,
 		} {
 			_, warning := s.run(t, done, importing(writeFile(t, text), "--dry-run")...)
-			require.Equal(t, "the warning "+warning, strings.Contains(warning, `--column "idempotency_key"`), warns)
+			require.Equal(t, "the warning "+warning, strings.Contains(warning, "--column idempotency_key"), warns)
 			require.Equal(t, "the warning "+warning, strings.Contains(warning, "first line"), warns)
 		}
 
@@ -106,7 +106,7 @@ func TestImport(t *testing.T) {
 			requireLine(t, complaint, words...)
 		}
 
-		piped := s.command(importing("-", "--column=event")...)
+		piped := s.command(importing("-", "--column=event", "--ignore=id")...)
 		piped.Stdin = strings.NewReader("id,event\n1,a\n2,007\n")
 		out, _ := run(t, piped, done)
 		requireLine(t, out, "2 ids imported")
