@@ -36,6 +36,9 @@ type decision struct {
 // givesUp reports whether the decision ends events with a resolution. The other decisions requeue events.
 func (d decision) givesUp() bool { return d.kind != "" }
 
+// isIrreversible reports whether the decision deletes messages, or may repeat events that have been handled.
+func (d decision) isIrreversible() bool { return d.givesUp() || d.collisions }
+
 var (
 	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead}
 	discarded = decision{
@@ -111,6 +114,13 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return err
 			}
 
+			// xargs runs a command without names if its input is empty, so --consumer or --source alone is no proof
+			// that the operator means all events.
+			hasOnlyScope := len(names) == 0 && !all && limit == 0 && !f.hasSearchFlags()
+			if hasOnlyScope && d.isIrreversible() {
+				return usage("name the events, or add --all to %s all %ss of this consumer or source", d.verb, d.noun)
+			}
+
 			ib, err := a.open(c.Context())
 			if err != nil {
 				return err
@@ -129,7 +139,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 		},
 	}
 	f.addTo(c, d.state)
-	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s")
+	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s, or all of --consumer and --source")
 	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, d.verb+" the matches instead of counting them")
 

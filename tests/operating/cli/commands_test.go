@@ -224,7 +224,7 @@ func TestDecisions(t *testing.T) {
 
 		_, complaint := s.run(t, negative, "requeue", "--error=customer")
 		requireLine(t, complaint, "5 dead letters match", "--yes")
-		_, complaint = s.run(t, negative, "discard", "--consumer=nobody", "--yes")
+		_, complaint = s.run(t, negative, "discard", "--consumer=nobody", "--all", "--yes")
 		requireLine(t, complaint, "no dead letter matches")
 		_, complaint = s.run(t, negative, "dead", "--older-than=1h")
 		requireLine(t, complaint, "no dead letter matches")

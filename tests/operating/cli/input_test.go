@@ -171,6 +171,12 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 		return err == nil && stats.RecordedRetention > 0
 	})
 
+	for _, args := range [][]string{{"purge"}, {"archive", "export", "file://" + t.TempDir()}} {
+		_, refusal := s.run(t, negative, append(args, "--older-than=30m")...)
+		requireHas(t, refusal, "30 minutes", "add --yes")
+		require.Equal(t, "rows after a script without --yes", s.Count(t, "inbox"), 2)
+	}
+
 	for _, answer := range []struct {
 		typed      string
 		code, rows int
@@ -187,7 +193,7 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 		require.Equal(t, "rows", s.Count(t, "inbox"), answer.rows)
 	}
 
-	_, warning := s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than=1m")
+	_, warning := s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than=1m", "--yes")
 	requireLine(t, warning, "warning", "1 minute", "retention of 40000 days")
 	_, warning = s.run(t, done, "purge", "--older-than=40000d")
 	require.Equal(t, "warning at the retention", warning, "")

@@ -33,7 +33,7 @@ func TestRebuildingAReadModel(t *testing.T) {
 	}, {
 		name:    "under AddHandler",
 		page:    "docs/recipes.md",
-		quotes:  []string{"run `inbox cancel --consumer view --yes` and `inbox discard --consumer view --yes`"},
+		quotes:  []string{"run `inbox cancel --consumer view --all --yes` and `inbox discard --consumer view --all --yes`"},
 		run:     rebuild{add: addRetriedView, isStored: true, mistake: keepingStoredMessages}.run,
 		problem: "8 rows, 2 stranded, view is retired",
 		want:    rebuilt,
@@ -167,13 +167,13 @@ func (r rebuild) run(t *testing.T, s *shop) string {
 	r.runTheOldHandler(t, old, topic)
 
 	if r.isStored && r.mistake != keepingStoredMessages {
-		s.command(succeeds, "cancel", "--consumer", "view", "--yes")
-		s.command(succeeds, "discard", "--consumer", "view", "--yes")
+		s.command(succeeds, "cancel", "--consumer", "view", "--all", "--yes")
+		s.command(succeeds, "discard", "--consumer", "view", "--all", "--yes")
 	}
 
 	if !r.isStored {
-		s.command(foundNothing, "cancel", "--consumer", "view", "--yes")
-		s.command(foundNothing, "discard", "--consumer", "view", "--yes")
+		s.command(foundNothing, "cancel", "--consumer", "view", "--all", "--yes")
+		s.command(foundNothing, "discard", "--consumer", "view", "--all", "--yes")
 	}
 
 	s.db.Exec(t, "DELETE FROM "+s.db.Table("effects"))
