@@ -18,7 +18,7 @@ import (
 //
 //	http.Handle("/inbox/", requireLogin(handler))
 //
-// The handler does not authenticate requests, so mount it behind your login. By default it is read-only and shows
+// The handler does not authenticate requests, so mount it behind your login. By default it is read-only and hides
 // payloads; see [WithAuthorize] and [WithAuthorizePayloads]. New returns an error if ib is nil or an option is invalid.
 func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 	if ib == nil {

@@ -3,13 +3,15 @@ package console_test
 import (
 	"strings"
 	"testing"
+
+	"github.com/watermill-inbox/inbox/console"
 )
 
 // redpanda console 610
 func TestAPayloadIsShownWithItsInvalidBytes(t *testing.T) {
 	t.Parallel()
 
-	s := open(t)
+	s := open(t, console.WithAuthorizePayloads(everybody))
 	long := strings.Repeat("order ", 1000)
 
 	for name, c := range map[string]struct{ payload, want string }{

@@ -34,9 +34,9 @@ func WithAuthorizeCancel(fn func(r *http.Request) bool) Option { return grant(ma
 // [inbox.Inbox.Erase]. By default, no request may erase. fn must be safe for concurrent use.
 func WithAuthorizeErase(fn func(r *http.Request) bool) Option { return grant(mayErase, fn) }
 
-// WithAuthorizePayloads restricts payloads, metadata and the payload search to requests for which fn returns true. By
-// default every request may read them. Event ids, errors and stack traces are always visible. fn must be safe for
-// concurrent use.
+// WithAuthorizePayloads lets a request read and search payloads, metadata and ordering keys, if fn returns true for it.
+// By default, only a request with another permission may read them. Event ids, errors and stack traces are always
+// visible. fn must be safe for concurrent use.
 func WithAuthorizePayloads(fn func(r *http.Request) bool) Option { return grant(mayReadPayloads, fn) }
 
 func grant(p permission, fn func(r *http.Request) bool) Option {
@@ -51,15 +51,26 @@ func grant(p permission, fn func(r *http.Request) bool) Option {
 	})
 }
 
-// allows reports whether a request has a permission. If the permission's option is missing, reading payloads is allowed
-// and everything else is forbidden. Editing also needs the permission to read payloads.
+// allows reports whether a request has a permission. A permission without its option is denied, except that any other
+// permission then includes the payloads. Editing also needs the permission to read payloads.
 func (c *console) allows(r *http.Request, p permission) bool {
 	authorize, configured := c.authorizers[p]
 	if !configured {
-		return p == mayReadPayloads
+		return p == mayReadPayloads && c.grantsAny(r)
 	}
 
 	return authorize(r) && (p != mayEdit || c.allows(r, mayReadPayloads))
+}
+
+// grantsAny reports whether some option grants its permission to a request.
+func (c *console) grantsAny(r *http.Request) bool {
+	for _, authorize := range c.authorizers {
+		if authorize(r) {
+			return true
+		}
+	}
+
+	return false
 }
 
 var errForbidden = problem{

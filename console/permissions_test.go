@@ -3,6 +3,7 @@ package console_test
 import (
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -62,5 +63,40 @@ func TestRestrictedPayloadsAreNeitherShownNorSearchable(t *testing.T) {
 		page := s.page(t, path)
 		requireHas(t, page, "no such domain")
 		requireLacks(t, page, "secret", "payload", s.entry(t, key).Revision)
+	}
+}
+
+func TestPayloadsNeedSomePermission(t *testing.T) {
+	t.Parallel()
+
+	s := open(t)
+	s.bury(t, "e1", "secret")
+
+	nobody := func(*http.Request) bool { return false }
+
+	for name, c := range map[string]struct {
+		opts  []console.Option
+		reads bool
+	}{
+		"no option":       {nil, false},
+		"denied":          {[]console.Option{console.WithAuthorize(nobody), console.WithAuthorizeEdit(nobody)}, false},
+		"change":          {[]console.Option{console.WithAuthorize(everybody)}, true},
+		"edit":            {[]console.Option{console.WithAuthorizeEdit(everybody)}, true},
+		"cancel":          {[]console.Option{console.WithAuthorizeCancel(everybody)}, true},
+		"erase":           {[]console.Option{console.WithAuthorizeErase(everybody)}, true},
+		"payloads":        {[]console.Option{console.WithAuthorizePayloads(everybody)}, true},
+		"payloads denied": {[]console.Option{console.WithAuthorize(everybody), console.WithAuthorizePayloads(nobody)}, false},
+	} {
+		pages, err := console.New(s.Inbox, c.opts...)
+		requireOK(t, err)
+
+		for _, path := range []string{"/event?id=e1&payload=1", "/search?payload=secret"} {
+			w := httptest.NewRecorder()
+			pages.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+
+			if reads := strings.Contains(w.Body.String(), "secret"); reads != c.reads {
+				t.Errorf("%s: %s shows the payload: %t", name, path, reads)
+			}
+		}
 	}
 }

@@ -33,7 +33,7 @@ func pages(ctx context.Context, b bench) error {
 		return err
 	}
 
-	handler, err := console.New(ib)
+	handler, err := console.New(ib, console.WithAuthorizePayloads(func(*http.Request) bool { return true }))
 	if err != nil {
 		return err
 	}

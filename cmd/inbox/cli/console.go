@@ -42,6 +42,7 @@ see docs/console.md.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			opts := []console.Option{
 				console.WithAuthorize(func(*http.Request) bool { return write }),
+				console.WithAuthorizePayloads(func(*http.Request) bool { return true }), // the URL is secret
 				console.WithUser(func(*http.Request) string { return a.login() }),
 				console.WithTrustedOrigins(origins...),
 			}
