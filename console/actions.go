@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -43,14 +44,23 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 		return
 	}
 
-	ctx, cancel := limitAction(r.Context())
-	defer cancel()
+	if r.ParseForm() != nil {
+		c.answerProblem(w, r, errIncomplete)
 
-	r = r.WithContext(ctx)
+		return
+	}
 
-	next, err := do.run(c, r)
+	next, err := c.submissions.runOnce(r, func() (string, error) {
+		// A second click abandons this request, and waits for its result.
+		ctx, cancel := limitAction(context.WithoutCancel(r.Context()))
+		defer cancel()
+
+		next, err := do.run(c, r.WithContext(ctx))
+
+		return next, explainTimeout(ctx, err)
+	})
 	if err != nil {
-		c.answerProblem(w, r, explainTimeout(ctx, err))
+		c.answerProblem(w, r, err)
 
 		return
 	}
@@ -59,6 +69,8 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 	w.Header().Set("Location", next)
 	w.WriteHeader(http.StatusSeeOther)
 }
+
+var errIncomplete = problem{http.StatusBadRequest, "Nothing was changed", "The form is incomplete or too large."}
 
 // attribution returns the request's user and the reason in its form.
 func (c *console) attribution(r *http.Request) (inbox.Attribution, error) {
@@ -86,6 +98,11 @@ const (
 	erased    = "erased"
 )
 
+// secondClick is for a form that finds its events changed. Behind a load balancer, the two requests of a double click
+// may reach different processes.
+const secondClick = "If you clicked twice, the first click may have made the change. " +
+	"Read the event's history before you repeat anything by hand."
+
 // doneText describes the result of the previous action, which the redirect has put into the query string.
 func doneText(r *http.Request) string {
 	for _, done := range []string{requeued, discarded, edited, cancelled, erased} {
@@ -99,7 +116,8 @@ func doneText(r *http.Request) string {
 		}
 
 		if n == 0 {
-			return fmt.Sprintf("Nothing was %s: the state has changed since you opened the page.", done)
+			return fmt.Sprintf("Nothing was %s by this request: the state has changed since you opened the page. %s",
+				done, secondClick)
 		}
 
 		return events(n) + " " + done + "."

@@ -30,6 +30,7 @@ func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 		name:        "Inbox",
 		authorizers: make(map[permission]func(*http.Request) bool),
 		origins:     http.NewCrossOriginProtection(),
+		submissions: submissions{results: make(map[submissionID]func() (string, error))},
 	}
 
 	for i, opt := range opts {
@@ -51,6 +52,7 @@ type console struct {
 	authorizers map[permission]func(r *http.Request) bool
 	user        func(r *http.Request) string // or nil
 	origins     *http.CrossOriginProtection
+	submissions submissions
 }
 
 // pages maps the last element of a path to its page. Links between pages are relative, so the console need not know

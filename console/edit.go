@@ -125,8 +125,8 @@ func restoreFormat(text string, original []byte) []byte {
 // requeueEdited requeues a dead letter with the payload from the form. It returns a refusedEdit if the dead letter has
 // changed since the form was opened, or if the new payload is unchanged or looks like a mistake.
 func (c *console) requeueEdited(r *http.Request) (string, error) {
-	if r.ParseForm() != nil || !r.PostForm.Has("payload") {
-		return "", problem{http.StatusBadRequest, "Nothing was changed", "The form is incomplete or too large."}
+	if !r.PostForm.Has("payload") {
+		return "", errIncomplete
 	}
 
 	e, err := c.entryByKey(r.Context(), r.PostFormValue("key"))

@@ -40,7 +40,7 @@ func limitAction(ctx context.Context) (context.Context, context.CancelFunc) {
 // cancelled statement or a closed connection.
 func explainTimeout(ctx context.Context, err error) error {
 	var timeout problem
-	if errors.As(context.Cause(ctx), &timeout) {
+	if err != nil && errors.As(context.Cause(ctx), &timeout) {
 		return timeout
 	}
 

@@ -1,0 +1,40 @@
+package console_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/console"
+)
+
+func TestARepeatedFormGetsTheResultOfTheAbandonedRequest(t *testing.T) {
+	t.Parallel()
+
+	s := open(t)
+	key := s.bury(t, "e1", "order")
+
+	pages, err := console.New(s.Inbox, console.WithAuthorize(everybody))
+	requireOK(t, err)
+
+	discard := func(ctx context.Context, submission string) string {
+		form := url.Values{"key": {key.String()}, "submission": {submission}}
+		r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/discard", strings.NewReader(form.Encode()))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+		w := httptest.NewRecorder()
+		pages.ServeHTTP(w, r)
+
+		return w.Header().Get("Location")
+	}
+
+	abandoned, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	requireHas(t, discard(abandoned, "first"), "discarded=1")
+	requireHas(t, discard(t.Context(), "first"), "discarded=1")
+	requireHas(t, s.page(t, discard(t.Context(), "of another page")), "Nothing was discarded", "the first click may have made the change")
+}
