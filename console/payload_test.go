@@ -26,3 +26,21 @@ func TestAPayloadIsShownWithItsInvalidBytes(t *testing.T) {
 		requireHas(t, s.page(t, "event?payload=1&id="+key.String()), c.want)
 	}
 }
+
+func TestBytesCannotBeTakenForTheirEscapeSequences(t *testing.T) {
+	t.Parallel()
+
+	const note = "shown as escape sequences"
+
+	s := open(t, console.WithAuthorizePayloads(everybody))
+	show := func(id, payload string) string {
+		return s.page(t, "event?payload=1&id="+s.bury(t, id, payload).String())
+	}
+
+	requireHas(t, show("bytes", "\x08\x96\x01"), `>\b\x96\x01</pre>`, note)
+	requireHas(t, show("both", "\x08"+`\b`), `>\b\\b</pre>`, note)
+
+	text := show("text", `\b\x96\x01`)
+	requireHas(t, text, `>\b\x96\x01</pre>`)
+	requireLacks(t, text, note)
+}

@@ -26,7 +26,7 @@ func start(t *testing.T) string {
 }
 
 // startProgram is start for the program in a folder.
-func startProgram(t *testing.T, folder string) string {
+func startProgram(t *testing.T, folder string, flags ...string) string {
 	t.Helper()
 
 	program := filepath.Join(t.TempDir(), "console")
@@ -37,7 +37,7 @@ func startProgram(t *testing.T, folder string) string {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
-	example := exec.CommandContext(t.Context(), program, "-listen", "localhost:0")
+	example := exec.CommandContext(t.Context(), program, append(flags, "-listen", "localhost:0")...)
 	example.Cancel = func() error { return example.Process.Signal(os.Interrupt) }
 
 	out, err := example.StdoutPipe()

@@ -1,5 +1,5 @@
 // Command letters serves a console with 1,200 dead letters of one group. Each 70 of them share their DeadAt. It has the
-// flag and the first line of _examples/console.
+// flag -listen and the first line of _examples/console.
 package main
 
 import (
@@ -26,6 +26,9 @@ import (
 
 func main() {
 	listen := flag.String("listen", "localhost:0", "address of the console")
+	letters := flag.Int("letters", 1200, "number of dead letters")
+	consumer := flag.String("consumer", "billing", "their consumer")
+	payload := flag.String("payload", "", "their payload")
 	flag.Parse()
 
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -39,7 +42,7 @@ func main() {
 	ib := must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{})))
 	check(ib.Migrate(ctx))
 
-	bury(ctx, ib, 1200)
+	bury(ctx, ib, *letters, *consumer, *payload)
 	must(db.ExecContext(ctx, `UPDATE inbox_payloads SET dead_at = (unixepoch() - 60 - (seq - 1) / 70) * 1000`))
 
 	pages := must(console.New(ib, console.WithAuthorize(func(*http.Request) bool { return true })))
@@ -51,19 +54,19 @@ func main() {
 	<-ctx.Done()
 }
 
-func bury(ctx context.Context, ib *inbox.Inbox, letters int) {
+func bury(ctx context.Context, ib *inbox.Inbox, letters int, consumer, payload string) {
 	router := message.NewDefaultRouter(watermill.NopLogger{})
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	decline := func(*message.Message) error { return errors.New("card declined") }
 
-	must(ib.AddConsumerHandler(router, "billing", "orders", broker, decline, inbox.WithoutOrder(), inbox.WithMaxAttempts(1)))
+	must(ib.AddConsumerHandler(router, consumer, "orders", broker, decline, inbox.WithoutOrder(), inbox.WithMaxAttempts(1)))
 
 	go func() { check(router.Run(ctx)) }()
 
 	<-router.Running()
 
 	for i := range letters {
-		check(broker.Publish("orders", message.NewMessage(fmt.Sprint("order-", i), nil)))
+		check(broker.Publish("orders", message.NewMessage(fmt.Sprint("order-", i), []byte(payload))))
 	}
 
 	check(router.Close())
