@@ -27,3 +27,19 @@ func TestAPayloadKeepsItsLeadingNewline(t *testing.T) {
 		t.Errorf("the page shows %q", shown)
 	}
 }
+
+func TestALongConsumerNameFitsAPhone(t *testing.T) {
+	t.Parallel()
+
+	name := strings.Repeat("BillingWorker", 5)
+	address, ctx := startWithALetter(t, "-consumer="+name), open(t)
+
+	resize(ctx, t, 360)
+	do(ctx, t, chromedp.Navigate(address+"dead"))
+	group := ask(ctx, t, chromedp.AttributeValue(".groups h2 a", "href")).Value
+
+	for _, page := range []string{"", "dead", group, "search", "event?id=order-0", "consumer?name=" + name, "events?consumer=" + name, "unpublished?consumer=" + name} {
+		do(ctx, t, chromedp.Navigate(address+page))
+		checkLayout(ctx, t, "long-name-"+page)
+	}
+}
