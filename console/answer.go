@@ -52,11 +52,17 @@ func (p problem) Error() string { return p.Title }
 func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err error) {
 	var refused *refusedEdit
 	if errors.As(err, &refused) {
-		c.answer(w, r, refused.status, view{Page: "edit", Title: pages["edit"].title, Data: refused.page})
+		c.answer(w, r, refused.page.Refusal.Status, view{Page: "edit", Title: pages["edit"].title, Data: refused.page})
 
 		return
 	}
 
+	p := problemOf(err)
+	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})
+}
+
+// problemOf returns the problem in err. Any other error comes from the database.
+func problemOf(err error) problem {
 	var p problem
 	if !errors.As(err, &p) {
 		p = problem{
@@ -64,7 +70,7 @@ func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err erro
 		}
 	}
 
-	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})
+	return p
 }
 
 //go:embed templates/*.html

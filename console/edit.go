@@ -20,19 +20,16 @@ type editPage struct {
 	Indented bool   // Text is compact JSON that was indented
 	Obstacle string // why a browser cannot edit the payload
 
-	Refusal  string // why the submitted Text was not saved
+	Refusal  problem // why the submitted Text was not saved
 	CanForce bool
 	Outdated bool // the dead letter has changed, so Text is only shown for copying
 	Copied   bool // the dead letter has a poison copy
 }
 
 // refusedEdit is an error that returns the form to the user, so that their text is not lost.
-type refusedEdit struct {
-	status int
-	page   editPage
-}
+type refusedEdit struct{ page editPage }
 
-func (e *refusedEdit) Error() string { return e.page.Refusal }
+func (e *refusedEdit) Error() string { return e.page.Refusal.Title }
 
 // edit reads the form for a dead letter's payload. The form is submitted to requeueEdited.
 //
@@ -54,6 +51,10 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 			http.StatusConflict, "This event cannot be edited",
 			"Only a dead letter with a readable message can be edited.",
 		}
+	}
+
+	if isHandled(e) {
+		return nil, errHandled
 	}
 
 	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload), Copied: len(c.findCopied(ctx, e)) > 0}
@@ -122,57 +123,96 @@ func restoreFormat(text string, original []byte) []byte {
 	return []byte(text)
 }
 
-// requeueEdited requeues a dead letter with the payload from the form. It returns a refusedEdit if the dead letter has
-// changed since the form was opened, or if the new payload is unchanged or looks like a mistake.
+// requeueEdited requeues a dead letter with the payload from the form. Whatever prevents that, the error is a
+// refusedEdit.
 func (c *console) requeueEdited(r *http.Request) (string, error) {
 	if !r.PostForm.Has("payload") {
 		return "", errIncomplete
 	}
 
-	e, err := c.entryByKey(r.Context(), r.PostFormValue("key"))
-	if err != nil {
-		return "", err
+	key, ok := parseKey(r.PostFormValue("key"))
+	if !ok {
+		return "", errNoKey
 	}
 
+	p := editPage{
+		Entry:  inbox.Entry{Key: key, Revision: r.PostFormValue("revision")},
+		Text:   r.PostFormValue("payload"),
+		Reason: r.PostFormValue("reason"),
+	}
+
+	err := c.saveEdit(r, &p)
+	if err != nil {
+		p.Refusal = problemOf(explainTimeout(r.Context(), explainNoSubscriber(err)))
+
+		return "", &refusedEdit{p}
+	}
+
+	return eventURLAfterAction(key, edited, 1), nil
+}
+
+// saveEdit requeues a dead letter with the text of p, and adds to p what it learns about the dead letter. It refuses if
+// the dead letter has changed since the form was opened, or if the new payload is unchanged or looks like a mistake.
+func (c *console) saveEdit(r *http.Request, p *editPage) error {
 	a, err := c.attribution(r)
 	if err != nil {
-		return "", err
+		return err
 	}
 
-	text := r.PostFormValue("payload")
-	outdated := &refusedEdit{http.StatusConflict, editPage{
-		Entry: e, Text: text, Outdated: true, Refusal: "the event has changed since you opened this form",
-	}}
-
-	if e.State != inbox.StateDead || e.Message == nil || e.Revision != r.PostFormValue("revision") {
-		return "", outdated
+	e, err := c.entryByKey(r.Context(), p.Key.String())
+	if err != nil {
+		return err
 	}
 
-	payload := restoreFormat(text, e.Message.Payload)
-	p := editPage{Entry: e, Text: text, Reason: a.Reason, Obstacle: editObstacle(e.Message.Payload)}
+	p.Outdated = e.State != inbox.StateDead || e.Message == nil || e.Revision != p.Revision
+	p.Entry = e
 
+	if p.Outdated {
+		return errOutdated
+	}
+
+	if isHandled(e) {
+		return errHandled
+	}
+
+	payload := restoreFormat(p.Text, e.Message.Payload)
 	mistake := bridge.CheckEdit(e.Message.Payload, payload)
+	p.Obstacle = editObstacle(e.Message.Payload)
 
 	switch {
 	case p.Obstacle != "":
-		p.Refusal = "the payload " + p.Obstacle
+		return notSaved("the payload " + p.Obstacle)
 	case bytes.Equal(payload, e.Message.Payload):
-		p.Refusal = "the payload is unchanged"
-	case bridge.EscapeLines(text) != text:
-		p.Refusal = "your text contained invisible characters, which now appear below as escape sequences"
+		return notSaved("the payload is unchanged")
+	case bridge.EscapeLines(p.Text) != p.Text:
+		return notSaved("your text contained invisible characters, which now appear below as escape sequences")
 	case mistake != nil && r.PostFormValue("force") == "":
-		p.Refusal = mistake.Error()
 		p.CanForce = true
-	}
 
-	if p.Refusal != "" {
-		return "", &refusedEdit{http.StatusUnprocessableEntity, p}
+		return notSaved(mistake.Error())
 	}
 
 	err = c.ib.RequeueEditedAs(r.Context(), a, e.Key, e.Revision, payload)
 	if errors.Is(err, inbox.ErrChanged) {
-		return "", outdated
+		p.Outdated = true
+
+		return errOutdated
 	}
 
-	return eventURLAfterAction(e.Key, edited, 1), explainNoSubscriber(err)
+	return err
 }
+
+func notSaved(why string) problem {
+	return problem{http.StatusUnprocessableEntity, "Not saved", why + "."}
+}
+
+var (
+	errOutdated = problem{
+		http.StatusConflict, "The event has changed since you opened this form",
+		"this request has saved nothing. " + secondClick,
+	}
+	errHandled = problem{
+		http.StatusConflict, "This event cannot be edited",
+		"Its handler has succeeded, and only its messages are unpublished. Requeue the event to publish them again.",
+	}
+)

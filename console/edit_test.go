@@ -128,3 +128,51 @@ func TestARefusedEditReturnsTheText(t *testing.T) {
 	s.expect(t, http.StatusOK, "requeue-edited", forced)
 	s.expect(t, http.StatusConflict, "requeue-edited", forced)
 }
+
+func TestAFailedEditReturnsTheForm(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct{ damage, repair string }{
+		"reading": {`ALTER TABLE inbox_payloads RENAME TO away`, `ALTER TABLE away RENAME TO inbox_payloads`},
+		"writing": {`CREATE TRIGGER full BEFORE UPDATE ON inbox_payloads BEGIN SELECT RAISE(ABORT, 'disk is full'); END`, `DROP TRIGGER full`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := open(t, console.WithAuthorizeEdit(everybody))
+			form := s.editForm(t, s.bury(t, "e1", "[1]"), "[4711]")
+			form.Set("reason", "a typo")
+			form.Set("submission", "the same")
+
+			_, err := s.db.ExecContext(t.Context(), c.damage)
+			requireOK(t, err)
+			requireHas(t, s.expect(t, http.StatusServiceUnavailable, "requeue-edited", form),
+				"The database request failed", "[4711]</textarea>", `value="a typo"`, form.Get("revision"))
+
+			_, err = s.db.ExecContext(t.Context(), c.repair)
+			requireOK(t, err)
+			requireHas(t, s.expect(t, http.StatusOK, "requeue-edited", form), "1 event edited and requeued.")
+		})
+	}
+}
+
+func TestAHandledEventIsNeitherEditedNorCancelled(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithAuthorizeEdit(everybody), console.WithAuthorizeCancel(everybody))
+	dead := s.bury(t, "e1", "[1]")
+	s.fail(t, "billing", false, errors.New("broker is down"), "e1")
+
+	// A handled event keeps its message while its outputs are unpublished.
+	_, err := s.db.ExecContext(t.Context(), `UPDATE inbox SET processed_at = unixepoch() * 1000`)
+	requireOK(t, err)
+
+	for _, path := range []string{"event?id=e1", "search"} {
+		page := s.expect(t, http.StatusOK, path, nil)
+		requireHas(t, page, "billing", `action="requeue"`)
+		requireLacks(t, page, "Edit…", `action="cancel"`)
+	}
+
+	requireHas(t, s.expect(t, http.StatusConflict, "edit?key="+dead.String(), nil), "Its handler has succeeded")
+	requireHas(t, s.expect(t, http.StatusConflict, "requeue-edited", s.editForm(t, dead, "[4711]")), "Its handler has succeeded", "[4711]")
+}

@@ -19,7 +19,7 @@ import (
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
 	"rate": rate, "tone": tone, "sentence": sentence, "readable": readable, "kept": whyKept,
-	"pre": preformatted, "random": rand.Text, "secondClick": func() string { return secondClick },
+	"handled": isHandled, "pre": preformatted, "random": rand.Text,
 	// single lets one event use the forms of a group of dead letters. The templates recognise a single event by its
 	// Count of 0, and then submit its Key instead of a group's id.
 	"single": func(l eventDetails) any {
