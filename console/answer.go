@@ -18,7 +18,14 @@ type view struct {
 	Name, Page, Title, Style string // Name is from WithName, Page selects the template, and Style is styleName
 	May                      permissions
 	Done                     string // the result of the previous action, see doneText
+	Still                    string // the page that has the forms, if this page reloads
 	Data                     any    // the page's own data
+}
+
+// reloading is the data of a page that may reload by itself, and has forms in which the user types.
+type reloading interface {
+	// stillURL returns the URL of the same page without reloads, or "" if the page does not reload.
+	stillURL() string
 }
 
 // answer writes a page.
@@ -26,6 +33,16 @@ func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v v
 	v.Name = c.name
 	v.Style = styleName
 	v.May = c.permissionsOf(r)
+
+	// A reload would close a form while its reason is typed, so such a page links to a still page with the forms.
+	if page, ok := v.Data.(reloading); ok && page.stillURL() != "" {
+		readOnly := permissions{ReadPayloads: v.May.ReadPayloads}
+		if v.May != readOnly {
+			v.Still = page.stillURL()
+		}
+
+		v.May = readOnly
+	}
 
 	var b strings.Builder
 	if err := templates.ExecuteTemplate(&b, v.Page+".html", v); err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +22,14 @@ type consumerPage struct {
 	Failing   []inbox.FailingEvent
 	Retrying  []inbox.Entry // some of the stored events that wait for a retry
 	Letters   deadPage      // the consumer's groups among the newest dead letters of all consumers
+}
+
+func (p consumerPage) stillURL() string {
+	if !p.Live {
+		return ""
+	}
+
+	return "consumer?name=" + url.QueryEscape(p.Consumer)
 }
 
 // consumer reads a consumer's page. It filters the newest dead letters of all consumers, because no index finds the

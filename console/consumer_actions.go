@@ -1,9 +1,11 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -39,11 +41,55 @@ func (c *console) pause(r *http.Request, consumer string) error {
 		return err
 	}
 
-	return c.ib.PauseAs(r.Context(), a, consumer)
+	current, isPaused, err := c.pauseOf(r.Context(), consumer)
+	if err != nil {
+		return err
+	}
+
+	if !isPaused {
+		return c.ib.PauseAs(r.Context(), a, consumer)
+	}
+
+	if current.By == a.By && current.Reason == a.Reason {
+		return nil
+	}
+
+	return otherPause("The consumer is already paused", current)
 }
 
+// resume ends the pause that the user's page has shown. The field "pause" has the time at which that pause was set.
 func (c *console) resume(r *http.Request, consumer string) error {
+	current, isPaused, err := c.pauseOf(r.Context(), consumer)
+	if err != nil {
+		return err
+	}
+
+	shown := parseUnixMicro(r.PostFormValue("pause"))
+	if isPaused && !shown.IsZero() && current.At.UnixMicro() != shown.UnixMicro() {
+		return otherPause("The consumer was paused again", current)
+	}
+
 	return c.ib.Resume(r.Context(), consumer)
+}
+
+func (c *console) pauseOf(ctx context.Context, consumer string) (pause inbox.Attribution, isPaused bool, err error) {
+	stats, err := c.ib.Stats(ctx)
+
+	return stats.Pauses[consumer], slices.Contains(stats.Paused, consumer), err
+}
+
+// otherPause is the refusal to replace or end a pause that the user has not seen.
+func otherPause(title string, pause inbox.Attribution) problem {
+	text := "That pause stays as it is."
+	if pause.By != "" {
+		text += " It was set by " + pause.By + "."
+	}
+
+	if pause.Reason != "" {
+		text += " Its reason: " + pause.Reason
+	}
+
+	return problem{http.StatusConflict, title, text}
 }
 
 // markAs returns a change that sets or removes a consumer's mark.

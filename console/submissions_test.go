@@ -38,3 +38,15 @@ func TestARepeatedFormGetsTheResultOfTheAbandonedRequest(t *testing.T) {
 	requireHas(t, discard(t.Context(), "first"), "discarded=1")
 	requireHas(t, s.page(t, discard(t.Context(), "of another page")), "Nothing was discarded", "the first click may have made the change")
 }
+
+func TestAnEventsPageHasNoFormsWhileItReloads(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithAuthorizeErase(everybody))
+	still := "event?id=" + s.bury(t, "e1", "order").String()
+
+	page := s.click(t, still, "requeue")
+	requireHas(t, page, `http-equiv="refresh"`, `href="`+still+`">Stop it to make changes`)
+	requireLacks(t, page, `name="reason"`)
+	requireHas(t, s.page(t, still), `name="reason"`)
+}

@@ -1,6 +1,7 @@
 package browser
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 )
 
 // loseFirstAnswer returns the address of a proxy for a console. The proxy withholds the answer to the first form until
@@ -68,4 +70,47 @@ func TestADoubleClickReportsTheChange(t *testing.T) {
 		chromedp.SetValue("textarea", `{"order":48201,"email":"ann@example.com"}`))
 	doubleClick("dead", ".groups button.danger", "events discarded.", chromedp.Click(".groups summary"))
 	doubleClick("dead", ".groups button.main", " requeued.")
+}
+
+func TestAStaleFormLeavesAnotherPause(t *testing.T) {
+	t.Parallel()
+
+	page := startWithALetter(t) + "consumer?name=billing"
+	ann, bob := open(t), open(t)
+
+	pause := func(ctx context.Context, reason string) {
+		t.Helper()
+		do(ctx, t, chromedp.Click(`details:has([action=pause]) summary`), chromedp.SendKeys("details[open] [name=reason]", reason+kb.Enter))
+	}
+
+	do(ann, t, chromedp.Navigate(page))
+	do(bob, t, chromedp.Navigate(page))
+	pause(ann, "bank is down")
+	waitForText(ann, t, "Pause set")
+	pause(bob, "deployment")
+	waitForText(bob, t, "already paused", "bank is down")
+
+	do(bob, t, chromedp.Navigate(page), chromedp.Click(`[action=resume] button`))
+	pause(bob, "wrong prices")
+	waitForText(bob, t, "Pause set")
+	do(ann, t, chromedp.Click(`[action=resume] button`))
+	waitForText(ann, t, "paused again", "wrong prices")
+}
+
+func TestNoReasonIsTypedOnAPageThatRefreshes(t *testing.T) {
+	t.Parallel()
+
+	address, ctx := startWithALetter(t), open(t)
+
+	do(ctx, t, chromedp.Navigate(address+"consumer?name=billing&live=1"))
+
+	if n := ask(ctx, t, chromedp.Evaluate[int](`document.querySelectorAll("[name=reason]").length`)); n > 0 {
+		t.Fatalf("a refresh would close %d forms", n)
+	}
+
+	do(ctx, t, chromedp.Click(".still a"), chromedp.WaitVisible(`details:has([action=pause]) summary`))
+
+	if ask(ctx, t, chromedp.Evaluate[bool](`document.querySelector("[http-equiv=refresh]") !== null`)) {
+		t.Error("the page with the forms refreshes")
+	}
 }
