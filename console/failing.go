@@ -58,3 +58,7 @@ func failingConsumers(processes []inbox.Process) (names []string) {
 
 	return slices.Compact(names)
 }
+
+func keyOfFailing(e inbox.FailingEvent) inbox.Key {
+	return inbox.KeyOf(inbox.Event{Consumer: e.Consumer, Source: e.Source, ID: e.EventID})
+}

@@ -19,13 +19,17 @@ type eventList struct {
 
 // list reads up to maxListed events. It reads for a limited time, because no index finds the events of one consumer.
 func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filter) (eventList, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	scan, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	l := eventList{Consumer: f.Consumer}
 
-	for e, err := range c.ib.Entries(ctx, f) {
-		timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+	for e, err := range c.ib.Entries(scan, f) {
+		timedOut := err != nil && errors.Is(scan.Err(), context.DeadlineExceeded)
+		if timedOut && len(l.Events) == 0 {
+			return eventList{Consumer: f.Consumer, More: true}, c.probeTables(ctx)
+		}
+
 		l.More = len(l.Events) == maxListed || timedOut
 		if l.More {
 			break

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -68,12 +69,39 @@ func describeAbsence(wanted inbox.Event, entries []inbox.Entry) string {
 
 // erase is the decision that erases events. Unlike Inbox.Erase, it also counts the unrecorded events.
 func erase(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
-	unrecorded, err := bridge.FindUnrecorded(r.Context(), c.ib, keys...)
+	unrecorded, err := c.countUnrecorded(r.Context(), keys)
 	if err != nil {
 		return 0, err
 	}
 
 	n, err := resolveAs(inbox.ResolutionErased)(c, r, keys...)
 
-	return n + int64(len(unrecorded)), err
+	return n + unrecorded, err
+}
+
+// countUnrecorded counts the keys that have no record, but results of Once or an error in a heartbeat.
+func (c *console) countUnrecorded(ctx context.Context, keys []inbox.Key) (int64, error) {
+	withResults, err := bridge.FindUnrecorded(ctx, c.ib, keys...)
+	if err != nil {
+		return 0, err
+	}
+
+	unrecorded := make(map[inbox.Key]bool)
+	for _, key := range withResults {
+		unrecorded[key] = true
+	}
+
+	processes, _ := c.ib.Processes(ctx) // the erasure reports unreadable heartbeats
+
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			if key := keyOfFailing(e); slices.Contains(keys, key) {
+				unrecorded[key] = true
+			}
+		}
+	}
+
+	recorded, err := c.entriesByKey(ctx, slices.Collect(maps.Keys(unrecorded))...)
+
+	return int64(len(unrecorded) - len(recorded)), err
 }

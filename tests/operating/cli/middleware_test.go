@@ -111,9 +111,30 @@ func TestTheConsoleFindsAnEventThatFailsUnderTheMiddleware(t *testing.T) {
 		requireLacks(t, page, "No event matches")
 	}
 
-	for _, query := range []string{"error=timeout", "consumer=mailer", "state=dead", "payload=declined"} {
+	for _, query := range []string{"error=timeout", "consumer=mailer", "state=dead"} {
 		requireHas(t, s.page(t, "search?"+query), "No event matches")
 	}
+
+	pages, err := console.New(s.ib, console.WithAuthorizeErase(func(*http.Request) bool { return true }))
+	require.OK(t, err)
+
+	search := func(text string) string {
+		response := httptest.NewRecorder()
+		pages.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/search?payload="+text, nil))
+
+		return response.Body.String()
+	}
+
+	requireHas(t, search("timeout"), "No event matches")
+	requireHas(t, search("declined"), ">e1</a>", `name="keys" value="`+keyOf("e1"))
+
+	erasure := httptest.NewRequest(http.MethodPost, "/erase", strings.NewReader("keys="+keyOf("e1")))
+	erasure.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+	response := httptest.NewRecorder()
+	pages.ServeHTTP(response, erasure)
+	requireHas(t, response.Header().Get("Location"), "erased=1")
+	requireHas(t, search("declined"), "No event matches")
 }
 
 func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
