@@ -164,7 +164,7 @@ func TestAHandledEventIsNeitherEditedNorCancelled(t *testing.T) {
 	s.fail(t, "billing", false, errors.New("broker is down"), "e1")
 
 	// A handled event keeps its message while its outputs are unpublished.
-	_, err := s.db.ExecContext(t.Context(), `UPDATE inbox SET processed_at = unixepoch() * 1000`)
+	_, err := s.db.ExecContext(t.Context(), `UPDATE inbox SET processed_at = received_at`)
 	requireOK(t, err)
 
 	for _, path := range []string{"event?id=e1", "search"} {
