@@ -32,6 +32,9 @@ func TestConsole(t *testing.T) {
 			t.Errorf("without --write there are buttons:\n%s", page)
 		}
 
+		_, page = get(t, address+"event?id=e1&payload=1")
+		requireHas(t, page, "<h2>Payload</h2>")
+
 		host, _, _ := strings.Cut(strings.TrimPrefix(address, "http://"), "/")
 		status, _ = get(t, "http://"+host+"/dead")
 		require.Equal(t, "status without the secret", status, http.StatusNotFound)

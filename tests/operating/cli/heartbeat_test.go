@@ -110,7 +110,7 @@ func (s *station) awaitStatus(t testing.TB, tolerance string, wantCode int, word
 func (s *station) page(t testing.TB, path string) string {
 	t.Helper()
 
-	pages, err := console.New(s.ib)
+	pages, err := console.New(s.ib, console.WithAuthorizePayloads(func(*http.Request) bool { return true }))
 	require.OK(t, err)
 
 	response := httptest.NewRecorder()
