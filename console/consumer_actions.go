@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"slices"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // changeConsumer returns an action on the consumer in the form. It leads back to the overview, or to the consumer's
@@ -73,9 +73,9 @@ func (c *console) resume(r *http.Request, consumer string) error {
 }
 
 func (c *console) pauseOf(ctx context.Context, consumer string) (pause inbox.Attribution, isPaused bool, err error) {
-	stats, err := c.ib.Stats(ctx)
+	record, isPaused, err := bridge.PauseOf(ctx, c.ib, consumer)
 
-	return stats.Pauses[consumer], slices.Contains(stats.Paused, consumer), err
+	return inbox.Attribution(record), isPaused, err
 }
 
 // otherPause is the refusal to replace or end a pause that the user has not seen.

@@ -67,8 +67,20 @@ func describeAbsence(wanted inbox.Event, entries []inbox.Entry) string {
 		"The records below belong to other consumers or sources.", wanted.Consumer)
 }
 
-// erase is the decision that erases events. Unlike Inbox.Erase, it also counts the unrecorded events.
+// erase is the decision that erases events. Unlike Inbox.Erase, it also counts the unrecorded events. A form for
+// unrecorded events spares the events that a redelivery has recorded since, because their outputs may still wait.
 func erase(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
+	if r.PostFormValue("unrecorded") != "" {
+		recorded, err := c.entriesByKey(r.Context(), keys...)
+		if err != nil {
+			return 0, err
+		}
+
+		keys = slices.DeleteFunc(keys, func(key inbox.Key) bool {
+			return slices.ContainsFunc(recorded, func(e inbox.Entry) bool { return e.Key == key })
+		})
+	}
+
 	unrecorded, err := c.countUnrecorded(r.Context(), keys)
 	if err != nil {
 		return 0, err

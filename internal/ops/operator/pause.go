@@ -55,6 +55,23 @@ func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool, 
 	})
 }
 
+// PauseOf reports whether a consumer is paused. The record is empty if the pause has none.
+func (o *Operator) PauseOf(ctx context.Context, consumer string) (record PauseRecord, isPaused bool, err error) {
+	notes, err := store.Query(ctx, o.db, func(tx *store.Tx) ([]store.Note, error) {
+		return o.db.Upkeep.Notes(ctx, tx, pausePrefix)
+	})
+
+	for _, n := range notes {
+		if n.Name == pausePrefix+consumer {
+			_ = json.Unmarshal([]byte(n.Text), &record)
+
+			return record, true, err
+		}
+	}
+
+	return record, false, err
+}
+
 // readPauses returns the records of pauses by consumer.
 func (o *Operator) readPauses(ctx context.Context, tx *store.Tx) (map[string]PauseRecord, error) {
 	records := make(map[string]PauseRecord)

@@ -103,7 +103,9 @@ func (c impatientCaller) run(t *testing.T, s *shop) string {
 	}
 
 	plugIn()
-	require.Eventually(t, "the late commands", func() bool { return s.db.Count(t, "inbox") == len(requestIDs) })
+
+	// A try with the same id and another deadline adds a collision letter.
+	require.Eventually(t, "the late commands", func() bool { return s.db.Count(t, "inbox") >= len(requestIDs) })
 
 	hearsError, err := try(require.Patience)
 	require.OK(t, err)
