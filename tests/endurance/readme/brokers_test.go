@@ -86,11 +86,11 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 	case c.Broker == "rabbitmq" && c.IsPreset && c.isKeyed:
 		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithOrderingKey(accountOf))
 	case c.Broker == "rabbitmq" && c.IsPreset:
-		return amqp.NewDurableSubscriber(c.URL, topic)
+		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithPrefetch(16))
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
 	case c.Broker == "kafka" && c.IsPreset:
-		return kafka.NewDurableSubscriber(c.URL, topic, kafka.WithClientConfig(c.dialOnlyURL))
+		return kafka.NewDurableSubscriber(c.URL, topic, kafka.WithClientConfig(c.dialOnlyURL), kafka.WithPrefetch(16))
 	case c.Broker == "kafka":
 		config := wmkafka.DefaultSaramaSubscriberConfig()
 		config.Consumer.Offsets.Initial = sarama.OffsetOldest
@@ -102,7 +102,7 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 	case c.IsPreset && c.isKeyed:
 		return nats.NewDurableSubscriber(c.URL, topic, patientNATS, nats.WithOrderingKey(accountOf))
 	case c.IsPreset:
-		return nats.NewDurableSubscriber(c.URL, topic, patientNATS)
+		return nats.NewDurableSubscriber(c.URL, topic, patientNATS, nats.WithPrefetch(16))
 	default:
 		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
 			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: cmp.Or(c.AckWait, ackWait),
