@@ -32,7 +32,10 @@ func openSQLite(t testing.TB, e Engine) *DB {
 		require.Eventually(t, "the database is removed", func() bool { return os.RemoveAll(dir) == nil })
 	})
 
-	return open(t, e, "file:"+filepath.Join(dir, "test.db")+sqliteSettings, "main")
+	// The folder of a subtest with an empty or repeated name has a "#", at which SQLite would end the path.
+	path := strings.ReplaceAll(filepath.Join(dir, "test.db"), "#", "%23")
+
+	return open(t, e, "file:"+path+sqliteSettings, "main")
 }
 
 // WithoutTxLock opens the same database without the README's _txlock=immediate, which only SQLite has. Other engines keep db.

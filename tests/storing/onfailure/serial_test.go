@@ -90,7 +90,7 @@ func TestARetryAndANewMessageWaitForEachOther(t *testing.T) {
 func TestAHungCallHoldsUpARetryOnlyForAWhileIfTheBrokerDeliversConcurrently(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.All, "", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "by default", func(t *testing.T, db *testdb.DB) {
 		db.SetDuration(t, "IsolationWait", 100*time.Millisecond)
 		_, broker, calls := startCalls(t, db)
 
@@ -112,7 +112,7 @@ func TestAHungCallHoldsUpARetryOnlyForAWhileIfTheBrokerDeliversConcurrently(t *t
 func TestAPausedBacklogRunsInOrderAndOneAtATime(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, testdb.All, "", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "by default", func(t *testing.T, db *testdb.DB) {
 		require.OK(t, db.New(t).Pause(t.Context(), billing))
 
 		ib, broker, calls := startCalls(t, db)
