@@ -252,13 +252,20 @@ func TestASpanInTheRoutersContextLetsThePollsPassTheFilter(t *testing.T) {
 
 	ctx, span := otel.Tracer("shop").Start(t.Context(), "start")
 	span.End()
+	s.exported.Reset()
 
 	stopped := make(chan error, 1)
 
 	go func() { stopped <- s.router.Run(ctx) }()
 
 	require.Await(t, "the router", s.router.Running())
-	require.Eventually(t, "a traced poll", func() bool { return len(s.idle(t, traceRequests(s.mux))) > 0 })
+
+	// An idle subscription asks for its messages only at its start, so the spans count from there.
+	require.Eventually(t, "a traced poll", func() bool {
+		return slices.ContainsFunc(s.exported.GetSpans(), func(span tracetest.SpanStub) bool {
+			return slices.ContainsFunc(span.Attributes, func(a attribute.KeyValue) bool { return strings.Contains(a.Value.AsString(), "inbox_payloads") })
+		})
+	})
 	require.OK(t, s.router.Close())
 	require.OK(t, require.Await(t, "the router's end", stopped))
 }
