@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Admit waits until other handlers leave room for a transaction. In a pool of [SmallestSharedPool] or more, that
@@ -20,9 +23,11 @@ import (
 // After a transaction has timed out, the server may have stopped answering. Admit then probes the database before it
 // starts another timeout. If the probe fails, Admit returns an error, which makes [Outages.Hold] wait for the database.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
-	place, err := db.gate.enter(ctx, db.Pool.DB, db.termsFor(a), isNested)
+	place, err := db.Gate.Enter(ctx, db.termsFor(a), isNested)
 	if err != nil {
-		return Admission{}, err
+		err = poolInUseError(db.Pool.Stats().MaxOpenConnections, err)
+
+		return Admission{}, fmt.Errorf("%w: %w", errNoTransaction, err)
 	}
 
 	admission := Admission{db: db, place: place}
@@ -32,7 +37,7 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 
 	if db.mayBeSilent(a) {
 		// Give the place back without taking a connection.
-		admission.connected()
+		place.Connected()
 		admission.end()
 
 		return Admission{}, errAwaitsProbe
@@ -53,33 +58,10 @@ type Applicant struct {
 	Line     LineName
 }
 
-// OpenLine announces a handler before its first transaction, so that the pool's other handlers leave a place for it.
-func (db *DB) OpenLine(name LineName) {
-	db.gate.update(db.Pool.DB, func() { db.gate.queue.tidy(db.gate.queue.lineOf(name)) })
-}
-
-// ExpectHandler is like OpenLine, for a handler whose name only its first message reveals. The caller passes the
-// context of each message to noteArrival.
-func (db *DB) ExpectHandler() (noteArrival func(context.Context)) {
-	db.gate.queue.expected.Add(1)
-
-	var first sync.Once
-
-	return func(ctx context.Context) {
-		first.Do(func() {
-			if name := LineOf(ctx, ""); name.Handler != "" {
-				db.OpenLine(name)
-			}
-
-			db.gate.queue.expected.Add(-1)
-		})
-	}
-}
-
-// Admission allows a handler to take a connection; see gate. Its owner must call [Admission.Begin] once.
+// Admission allows a handler to take a connection; see [Gate]. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
-	place    *place      // nil if the gate does not count this handler
+	place    *Place      // nil if the gate does not count this handler
 	deadline time.Time   // when the applicant's timeout expires, or zero
 	expiry   *time.Timer // ends the admission at the deadline, or nil
 }
@@ -92,21 +74,21 @@ var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", err
 //
 // The gate does not queue handlers for SQLite's write lock: they would pass the lock on without a gap, and starve the
 // other writers, which poll for it.
-func (db *DB) termsFor(a Applicant) terms {
-	t := terms{line: a.Line, onQueueing: func() { db.logQueueing(a.Consumer) }}
+func (db *DB) termsFor(a Applicant) Terms {
+	t := Terms{Line: a.Line, OnQueueing: func() { db.logQueueing(a.Consumer) }}
 	if a.Timeout == 0 {
 		return t
 	}
 
 	// checkHealth waits up to two probe timeouts for its lock, and then runs one probe.
 	longestHealthCheck := 3 * db.Timing.ProbeTimeout
-	t.patience = a.Timeout + longestHealthCheck
-	t.cancelled = a.Context.Done()
-	t.timeout = a.Timeout
+	t.Patience = a.Timeout + longestHealthCheck
+	t.Cancelled = a.Context.Done()
+	t.Timeout = a.Timeout
 
 	size := db.Pool.Stats().MaxOpenConnections
 	if size < SmallestSharedPool {
-		t.maxHandlers = size
+		t.MaxHandlers = size
 	}
 
 	return t
@@ -146,7 +128,7 @@ func (db *DB) mayBeSilent(a Applicant) bool {
 func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 	tx, err := begin()
 
-	a.connected()
+	a.place.Connected()
 
 	if err != nil {
 		a.end()
@@ -163,12 +145,6 @@ func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 	tx.admission = a
 
 	return tx, nil
-}
-
-func (a Admission) connected() {
-	if a.place != nil {
-		a.db.gate.connected(a.db.Pool.DB)
-	}
 }
 
 // end gives up the place, unless the deadline has already done so.
@@ -188,23 +164,28 @@ func (a Admission) end() {
 // been admitted.
 func (a Admission) leave() {
 	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
-	if timedOut {
-		a.db.Outages.timedOut.Store(true)
-		a.db.Outages.needsProbe.Store(true)
+	if !timedOut {
+		a.place.Leave()
+
+		return
 	}
 
-	switch {
-	case a.place == nil: // the handler has no place at the gate to give up
-	case timedOut:
-		a.db.gate.expel(a.db.Pool.DB, a.place)
-	default:
-		a.db.gate.leave(a.db.Pool.DB, a.place)
-	}
+	a.db.Outages.timedOut.Store(true)
+	a.db.Outages.needsProbe.Store(true)
+	a.place.Expel()
 }
 
 // AdmitFewerHandlers is called when the pool has no free connection left. For the duration of Timing.Idle, it limits
 // the handlers that hold a connection to one fewer than their current number. It reports false if at most one handler
 // holds a connection, which the gate always allows, or if the pool is too small to be shared.
 func (db *DB) AdmitFewerHandlers() bool {
-	return db.Pool.Stats().MaxOpenConnections >= SmallestSharedPool && db.gate.lowerLimit(db.Timing.Idle)
+	return db.Pool.Stats().MaxOpenConnections >= SmallestSharedPool && db.Gate.LowerLimit(db.Timing.Idle)
+}
+
+func (db *DB) logQueueing(consumer string) {
+	db.Settings.Logger.Info("Inbox has queued a consumer's messages for a minute, because the connection pool is full; "+
+		"raise SetMaxOpenConns above the number of messages in flight", watermill.LogFields{
+		"consumer":  identity.Printable(consumer),
+		"pool_size": db.Pool.Stats().MaxOpenConnections,
+	})
 }

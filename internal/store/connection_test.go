@@ -35,7 +35,8 @@ func TestConnectTellsASilentServerFromABusyPool(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan struct{})
-		db := &DB{gate: new(gate), Pool: sqlx.NewDb(sql.OpenDB(slowConnector{answers: answers}), "")}
+		pool := sql.OpenDB(slowConnector{answers: answers})
+		db := &DB{Gate: GateOf(pool), Pool: sqlx.NewDb(pool, "")}
 		db.Pool.SetMaxOpenConns(1)
 
 		defer db.Pool.Close()

@@ -12,7 +12,7 @@ import (
 )
 
 // fullGate returns the gate of a pool of three connections, with two handlers admitted.
-func fullGate(t *testing.T) (*gate, *sql.DB) {
+func fullGate(t *testing.T) Gate {
 	t.Helper()
 
 	pool := sql.OpenDB(noConnector{})
@@ -20,14 +20,15 @@ func fullGate(t *testing.T) (*gate, *sql.DB) {
 	t.Cleanup(func() { _ = pool.Close() })
 
 	for range 2 {
-		if admitted, err := gateOf(pool).enter(t.Context(), pool, terms{}, notNested); admitted == nil || err != nil {
-			t.Fatalf("enter = %v, %v", admitted, err)
+		place, err := GateOf(pool).Enter(t.Context(), Terms{}, notNested)
+		if place == nil || err != nil {
+			t.Fatalf("Enter = %v, %v", place, err)
 		}
 
-		gateOf(pool).connected(pool)
+		place.Connected()
 	}
 
-	return gateOf(pool), pool
+	return GateOf(pool)
 }
 
 func notNested() bool { return false }
@@ -36,13 +37,13 @@ func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		g, pool := fullGate(t)
+		g := fullGate(t)
 		entered := make(chan int, 2)
 
 		for i := range 2 {
 			go func() {
-				_, _ = g.enter(t.Context(), pool, terms{}, notNested)
-				g.connected(pool)
+				place, _ := g.Enter(t.Context(), Terms{}, notNested)
+				place.Connected()
 				entered <- i
 			}()
 
@@ -54,7 +55,7 @@ func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 				t.Fatal("a handler has taken the last connection")
 			}
 
-			if g.leave(pool, g.newestPlace("")); <-entered != want {
+			if g.newestPlace("").Leave(); <-entered != want {
 				t.Fatalf("handler %d was overtaken", want)
 			}
 		}
@@ -64,23 +65,44 @@ func TestGateAdmitsWaitingHandlersInOrderOfArrival(t *testing.T) {
 func TestGateKeepsNoPlaceForANestedOrCancelledHandler(t *testing.T) {
 	t.Parallel()
 
-	g, pool := fullGate(t)
+	g := fullGate(t)
 
-	if admitted, err := g.enter(t.Context(), pool, terms{}, func() bool { return true }); admitted != nil || err != nil {
-		t.Errorf("nested: enter = %v, %v", admitted, err)
+	if admitted, err := g.Enter(t.Context(), Terms{}, func() bool { return true }); admitted != nil || err != nil {
+		t.Errorf("nested: Enter = %v, %v", admitted, err)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted != nil || !errors.Is(err, ErrPoolInUse) {
-		t.Errorf("cancelled: enter = %v, %v", admitted, err)
+	if admitted, err := g.Enter(ctx, Terms{}, notNested); admitted != nil || !errors.Is(err, context.Canceled) {
+		t.Errorf("cancelled: Enter = %v, %v", admitted, err)
 	}
 
-	g.leave(pool, g.newestPlace(""))
+	g.newestPlace("").Leave()
 
-	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted == nil || err != nil {
-		t.Errorf("after a handler has left: enter = %v, %v", admitted, err)
+	if admitted, err := g.Enter(ctx, Terms{}, notNested); admitted == nil || err != nil {
+		t.Errorf("after a handler has left: Enter = %v, %v", admitted, err)
+	}
+}
+
+func TestAHandlerThatGivesUpAsItIsAdmittedFreesItsPlace(t *testing.T) {
+	t.Parallel()
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	for range 100 { // the wait chooses at random between the admission and the cancellation
+		g := fullGate(t)
+		admitMeanwhile := func() bool {
+			g.newestPlace("").Leave()
+
+			return false
+		}
+
+		_, err := g.Enter(ctx, Terms{}, admitMeanwhile)
+		if err != nil && g.admitted != 1 {
+			t.Fatalf("got %d places, want 1", g.admitted)
+		}
 	}
 }
 
@@ -90,31 +112,31 @@ func TestGateEndsTheWaitOfAHandlerWithATimeout(t *testing.T) {
 	const timeout, patience = 10 * time.Second, time.Minute
 
 	for name, c := range map[string]struct {
-		leave     func(*gate, *sql.DB, *place) // after a second
+		leave     func(*Place) // after a second
 		cancelled bool
 		want      time.Duration
 	}{
-		"after the last success":       {leave: (*gate).leave, want: time.Second + patience},
-		"although others time out":     {leave: (*gate).expel, want: patience},
-		"at its timeout in a shutdown": {leave: (*gate).leave, cancelled: true, want: timeout},
+		"after the last success":       {leave: (*Place).Leave, want: time.Second + patience},
+		"although others time out":     {leave: (*Place).Expel, want: patience},
+		"at its timeout in a shutdown": {leave: (*Place).Leave, cancelled: true, want: timeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g, pool := fullGate(t)
+			g := fullGate(t)
 			start := time.Now()
 
-			go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
+			go func() { _, _ = g.Enter(t.Context(), Terms{}, notNested) }()
 
 			synctest.Wait()
-			time.AfterFunc(time.Second, func() { c.leave(g, pool, g.newestPlace("")) })
+			time.AfterFunc(time.Second, func() { c.leave(g.newestPlace("")) })
 
 			cancelled := make(chan struct{})
 			if c.cancelled {
 				close(cancelled)
 			}
 
-			_, err := g.enter(t.Context(), pool, terms{patience: patience, timeout: timeout, cancelled: cancelled}, notNested)
+			_, err := g.Enter(t.Context(), Terms{Patience: patience, Timeout: timeout, Cancelled: cancelled}, notNested)
 			if !errors.Is(err, ErrStalled) || time.Since(start) != c.want {
-				t.Errorf("%s: enter = %v after %s", name, err, time.Since(start))
+				t.Errorf("%s: Enter = %v after %s", name, err, time.Since(start))
 			}
 		})
 	}
@@ -128,25 +150,25 @@ func TestGateHasRoom(t *testing.T) {
 	soon, longAgo := time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
 
 	for name, c := range map[string]struct {
-		gate      *gate
+		state     *state
 		heldSince time.Time
 		inUse     int
 		contended bool
 		want      bool
 	}{
-		"while a connection stays free":             {gate: &gate{admitted: 1}, inUse: 3, want: true},
-		"not for the last connection":               {gate: &gate{admitted: 1}, inUse: 4},
-		"not for a connection that is promised":     {gate: &gate{admitted: 1, connecting: 1}, inUse: 3},
-		"not while the last connection is borrowed": {gate: &gate{admitted: 1}, inUse: 5},
-		"always for one handler":                    {gate: &gate{}, inUse: 4, want: true},
-		"in a saturated pool":                       {gate: &gate{admitted: 1}, inUse: 5, contended: true, want: true},
-		"after a long wait for other users":         {gate: &gate{admitted: 1}, heldSince: longAgo, inUse: 4, want: true},
-		"never for the whole pool":                  {gate: &gate{admitted: 4}, heldSince: longAgo, inUse: 5, contended: true},
-		"not above a temporary limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: soon}, inUse: 2},
-		"after the end of that limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: longAgo}, inUse: 2, want: true},
+		"while a connection stays free":             {state: &state{admitted: 1}, inUse: 3, want: true},
+		"not for the last connection":               {state: &state{admitted: 1}, inUse: 4},
+		"not for a connection that is promised":     {state: &state{admitted: 1, connecting: 1}, inUse: 3},
+		"not while the last connection is borrowed": {state: &state{admitted: 1}, inUse: 5},
+		"always for one handler":                    {state: &state{}, inUse: 4, want: true},
+		"in a saturated pool":                       {state: &state{admitted: 1}, inUse: 5, contended: true, want: true},
+		"after a long wait for other users":         {state: &state{admitted: 1}, heldSince: longAgo, inUse: 4, want: true},
+		"never for the whole pool":                  {state: &state{admitted: 4}, heldSince: longAgo, inUse: 5, contended: true},
+		"not above a temporary limit":               {state: &state{admitted: 2, limit: 2, limitUntil: soon}, inUse: 2},
+		"after the end of that limit":               {state: &state{admitted: 2, limit: 2, limitUntil: longAgo}, inUse: 2, want: true},
 	} {
 		l := &line{waiters: make([]waiter, 1), heldSince: c.heldSince}
-		if got := c.gate.hasRoom(nil, l, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
+		if got := (Gate{state: c.state}).hasRoom(l, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -156,12 +178,12 @@ func TestGateIsForgottenWithItsPool(t *testing.T) {
 	t.Parallel()
 
 	pool := sql.OpenDB(noConnector{})
-	g, key := gateOf(pool), weak.Make(pool)
+	shared, key := GateOf(pool).state, weak.Make(pool)
 	_ = pool.Close()
 
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); runtime.GC() {
-		if _, known := gates.Load(key); !known {
-			runtime.KeepAlive(g)
+		if _, known := states.Load(key); !known {
+			runtime.KeepAlive(shared)
 
 			return
 		}
@@ -170,7 +192,7 @@ func TestGateIsForgottenWithItsPool(t *testing.T) {
 	t.Error("the gate of a closed pool is still registered")
 }
 
-func (g *gate) newestPlace(handler string) *place {
+func (g Gate) newestPlace(handler string) *Place {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 

@@ -56,7 +56,7 @@ const spaceProbeBytes = 256 << 10
 // mayBeReconnecting reports whether a full pool counts as an outage. It does if a transaction has timed out and no
 // handler has a connection. Then either database/sql waits for a silent server to replace the closed connections, or
 // the pool's other users have them all. In both cases, no transaction can begin.
-func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
+func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.Gate.HasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
 // has replaced counts as available, so that its outage ends.

@@ -1,12 +1,6 @@
 package store
 
-import (
-	"time"
-
-	"github.com/ThreeDotsLabs/watermill"
-
-	"github.com/watermill-inbox/inbox/internal/identity"
-)
+import "time"
 
 // queueing tracks for how long a line has had waiters. That wait is missing from the pool's own statistics.
 type queueing struct {
@@ -44,12 +38,4 @@ func (q *queueing) takeReport(limit time.Duration) bool {
 	q.wasReported = true
 
 	return true
-}
-
-func (db *DB) logQueueing(consumer string) {
-	db.Settings.Logger.Info("Inbox has queued a consumer's messages for a minute, because the connection pool is full; "+
-		"raise SetMaxOpenConns above the number of messages in flight", watermill.LogFields{
-		"consumer":  identity.Printable(consumer),
-		"pool_size": db.Pool.Stats().MaxOpenConnections,
-	})
 }

@@ -1,17 +1,13 @@
 package store
 
 import (
-	"cmp"
 	"container/list"
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// turns is a gate's queue, with a line for each of the service's handlers. gate.mu guards it. Two rules keep one
+// turns is a gate's queue, with a line for each of the service's handlers. state.mu guards it. Two rules keep one
 // handler's backlog from delaying the other handlers:
 //
 //   - The line with the fewest places goes next. Old places do not count, or a hung transaction would starve its line.
@@ -32,21 +28,10 @@ type turns struct {
 	idleAt   time.Time
 }
 
-// LineName identifies the handler whose messages wait in one line for a connection.
-type LineName struct{ Handler, Topic string }
-
-// LineOf returns the line for a message's context. The consumer's name serves only outside a router, because
-// inbox.WithConsumer can give one handler many names, or many handlers one name.
-func LineOf(ctx context.Context, consumer string) LineName {
-	handler := cmp.Or(message.HandlerNameFromCtx(ctx), consumer)
-
-	return LineName{Handler: handler, Topic: message.SubscribeTopicFromCtx(ctx)}
-}
-
 // line has the transactions of one handler.
 type line struct {
 	name    LineName
-	places  []*place // in order of admission
+	places  []*Place // in order of admission
 	waiters []waiter // in order of arrival
 
 	position  *list.Element // in turns.waiting; nil without waiters
@@ -55,15 +40,9 @@ type line struct {
 	queueing queueing
 }
 
-// place is a transaction's admission. Its line is set when the transaction begins to wait.
-type place struct {
-	line  *line
-	since time.Time
-}
-
 // placesSince counts the places that the line has got after a time.
 func (l *line) placesSince(t time.Time) int {
-	older, _ := slices.BinarySearchFunc(l.places, t, func(p *place, t time.Time) int { return p.since.Compare(t) })
+	older, _ := slices.BinarySearchFunc(l.places, t, func(p *Place, t time.Time) int { return p.since.Compare(t) })
 
 	return len(l.places) - older
 }
@@ -83,7 +62,7 @@ func (q *turns) lineOf(name LineName) *line {
 
 // add puts a waiter at the end of its line, and returns the line.
 func (q *turns) add(w waiter) *line {
-	l := q.lineOf(w.line)
+	l := q.lineOf(w.Line)
 	w.place.line = l
 	l.waiters = append(l.waiters, w)
 
@@ -156,9 +135,9 @@ func (q *turns) admit(l *line) {
 }
 
 // release takes a place from a line.
-func (q *turns) release(p *place) {
+func (q *turns) release(p *Place) {
 	l := p.line
-	l.places = slices.DeleteFunc(l.places, func(other *place) bool { return other == p })
+	l.places = slices.DeleteFunc(l.places, func(other *Place) bool { return other == p })
 
 	if l == q.borrower {
 		q.borrower = nil

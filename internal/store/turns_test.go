@@ -11,28 +11,26 @@ import (
 // crowd is the handlers at one gate, in a synctest bubble.
 type crowd struct {
 	t    *testing.T
-	pool *sql.DB
-	gate gate
+	gate Gate
 }
 
 func inCrowd(t *testing.T, poolSize int, test func(c *crowd)) {
 	t.Helper()
 
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{t: t, pool: sql.OpenDB(noConnector{})}
-		defer c.pool.Close()
+		pool := sql.OpenDB(noConnector{})
+		defer pool.Close()
 
-		c.pool.SetMaxOpenConns(poolSize)
-		test(c)
+		pool.SetMaxOpenConns(poolSize)
+		test(&crowd{t: t, gate: Gate{pool: pool, state: new(state)}})
 	})
 }
 
 func (c *crowd) arrive(handler string, messages int) {
 	for range messages {
 		go func() {
-			if p, _ := c.gate.enter(c.t.Context(), c.pool, terms{line: LineName{Handler: handler}}, notNested); p != nil {
-				c.gate.connected(c.pool)
-			}
+			place, _ := c.gate.Enter(c.t.Context(), Terms{Line: LineName{Handler: handler}}, notNested)
+			place.Connected()
 		}()
 
 		synctest.Wait()
@@ -40,7 +38,7 @@ func (c *crowd) arrive(handler string, messages int) {
 }
 
 func (c *crowd) leave(handler string) {
-	c.gate.leave(c.pool, c.gate.newestPlace(handler))
+	c.gate.newestPlace(handler).Leave()
 	synctest.Wait()
 }
 
@@ -128,7 +126,7 @@ func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
 	var q turns
 
 	for i := range 10_000 {
-		q.add(waiter{terms: terms{line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{}), place: new(place)})
+		q.add(waiter{Terms: Terms{Line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{}), place: new(Place)})
 	}
 
 	for i := 0; !q.isEmpty(); i++ {

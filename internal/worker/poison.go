@@ -153,7 +153,7 @@ func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
 		}
 
 		// On a full pool, the sender would fall behind if it waited for a connection for each copy.
-		readsMany := !s.host.DB.IsSharded() && s.host.DB.IsPoolFull()
+		readsMany := !s.host.DB.IsSharded() && s.host.DB.Gate.IsFull()
 		for readsMany && len(taken) < maxCopiesPerRead && len(s.poisonCopies) > 0 {
 			taken = append(taken, <-s.poisonCopies)
 		}
