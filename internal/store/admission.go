@@ -9,9 +9,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
-// Admit waits until other handlers leave room for a transaction. In a pool of [SmallestSharedPool] or more, that
+// Admit waits until other handlers leave room for a transaction. In a pool of [gate.SmallestSharedPool] or more, that
 // includes a free connection. It does not wait if isNested reports that the caller runs inside another handler.
 //
 // The handler's place at the gate then passes through these steps:
@@ -55,13 +56,13 @@ type Applicant struct {
 	Timeout  time.Duration // limits the transaction, counted from its admission; 0: no limit
 
 	Consumer string
-	Line     LineName
+	Line     gate.LineName
 }
 
-// Admission allows a handler to take a connection; see [Gate]. Its owner must call [Admission.Begin] once.
+// Admission allows a handler to take a connection; see [gate.Gate]. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
-	place    *Place      // nil if the gate does not count this handler
+	place    *gate.Place // nil if the gate does not count this handler
 	deadline time.Time   // when the applicant's timeout expires, or zero
 	expiry   *time.Timer // ends the admission at the deadline, or nil
 }
@@ -69,13 +70,13 @@ type Admission struct {
 var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", errNoTransaction)
 
 // termsFor returns the conditions of an applicant's wait at the gate. Handlers normally skip the gate if the pool is
-// smaller than [SmallestSharedPool]. A transaction with a timeout queues there even then, because a wait inside
+// smaller than [gate.SmallestSharedPool]. A transaction with a timeout queues there even then, because a wait inside
 // database/sql would use up its time.
 //
 // The gate does not queue handlers for SQLite's write lock: they would pass the lock on without a gap, and starve the
 // other writers, which poll for it.
-func (db *DB) termsFor(a Applicant) Terms {
-	t := Terms{Line: a.Line, OnQueueing: func() { db.logQueueing(a.Consumer) }}
+func (db *DB) termsFor(a Applicant) gate.Terms {
+	t := gate.Terms{Line: a.Line, OnQueueing: func() { db.logQueueing(a.Consumer) }}
 	if a.Timeout == 0 {
 		return t
 	}
@@ -87,7 +88,7 @@ func (db *DB) termsFor(a Applicant) Terms {
 	t.Timeout = a.Timeout
 
 	size := db.Pool.Stats().MaxOpenConnections
-	if size < SmallestSharedPool {
+	if size < gate.SmallestSharedPool {
 		t.MaxHandlers = size
 	}
 
@@ -179,7 +180,7 @@ func (a Admission) leave() {
 // the handlers that hold a connection to one fewer than their current number. It reports false if at most one handler
 // holds a connection, which the gate always allows, or if the pool is too small to be shared.
 func (db *DB) AdmitFewerHandlers() bool {
-	return db.Pool.Stats().MaxOpenConnections >= SmallestSharedPool && db.Gate.LowerLimit(db.Timing.Idle)
+	return db.Pool.Stats().MaxOpenConnections >= gate.SmallestSharedPool && db.Gate.LowerLimit(db.Timing.Idle)
 }
 
 func (db *DB) logQueueing(consumer string) {

@@ -14,6 +14,7 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
 // plainDialect needs no set-up for a transaction.
@@ -49,7 +50,7 @@ func autocommitRuns(t *testing.T, d Driver) func(lockWait time.Duration, work fu
 	pool := sqlx.NewDb(sql.OpenDB(txConnector{}), "")
 	t.Cleanup(func() { _ = pool.Close() })
 
-	db := &DB{Engine: plainDialect{driver: d}, Pool: pool, Gate: GateOf(pool.DB), Timing: timing.Durations{AutocommitPause: time.Hour}}
+	db := &DB{Engine: plainDialect{driver: d}, Pool: pool, Gate: gate.Of(pool.DB), Timing: timing.Durations{AutocommitPause: time.Hour}}
 
 	return func(lockWait time.Duration, work func() error) (inTx []bool) {
 		_ = db.Autocommit(t.Context(), lockWait, func(_ context.Context, tx *Tx) error {

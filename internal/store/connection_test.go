@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
 // slowConnector ignores the context, as lib/pq does, and connects once answers is closed.
@@ -36,7 +38,7 @@ func TestConnectTellsASilentServerFromABusyPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan struct{})
 		pool := sql.OpenDB(slowConnector{answers: answers})
-		db := &DB{Gate: GateOf(pool), Pool: sqlx.NewDb(pool, "")}
+		db := &DB{Gate: gate.Of(pool), Pool: sqlx.NewDb(pool, "")}
 		db.Pool.SetMaxOpenConns(1)
 
 		defer db.Pool.Close()

@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
 // The reasons why a statement stops waiting for a connection.
@@ -79,7 +79,7 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 		return func() { s.borrowed.Add(-1) }, nil
 	case errors.Is(cause, errHeldByHandlers):
-		neededSize := max(pool.Size+1, store.SmallestSharedPool)
+		neededSize := max(pool.Size+1, gate.SmallestSharedPool)
 		problem := fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size)
 		fix := fmt.Sprintf("pass msg.Context(), or, if it only reads, raise SetMaxOpenConns to %d or more", neededSize)
 

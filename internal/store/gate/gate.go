@@ -1,4 +1,15 @@
-package store
+// Package gate shares a connection pool among handlers, and keeps them from taking its last connection. It knows only
+// the pool's statistics, and neither takes a connection nor runs a statement.
+//
+//	gate.go      admits a handler when the pool has room
+//	place.go     is an admitted handler's place
+//	lines.go     names the lines, in which each handler's messages wait
+//	turns.go     decides which line goes next
+//	queueing.go  notices a line that has waited for long
+//	waits.go     tells whether the pool's other users have had to wait
+//
+// One mutex for each pool, state.mu, guards the queue.
+package gate
 
 import (
 	"context"
@@ -329,8 +340,8 @@ func (g Gate) IsFull() bool {
 // states maps a weak.Pointer[sql.DB] to its *state. An entry is removed when its pool is garbage collected.
 var states sync.Map
 
-// GateOf returns the gate of a pool, which all inboxes on that pool share.
-func GateOf(pool *sql.DB) Gate {
+// Of returns the gate of a pool, which all inboxes on that pool share.
+func Of(pool *sql.DB) Gate {
 	key := weak.Make(pool)
 
 	s, known := states.LoadOrStore(key, new(state))

@@ -1,8 +1,9 @@
-package store
+package gate
 
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"runtime"
 	"testing"
@@ -10,6 +11,9 @@ import (
 	"time"
 	"weak"
 )
+
+// noConnector is for a pool that never connects.
+type noConnector struct{ driver.Connector }
 
 // fullGate returns the gate of a pool of three connections, with two handlers admitted.
 func fullGate(t *testing.T) Gate {
@@ -20,7 +24,7 @@ func fullGate(t *testing.T) Gate {
 	t.Cleanup(func() { _ = pool.Close() })
 
 	for range 2 {
-		place, err := GateOf(pool).Enter(t.Context(), Terms{}, notNested)
+		place, err := Of(pool).Enter(t.Context(), Terms{}, notNested)
 		if place == nil || err != nil {
 			t.Fatalf("Enter = %v, %v", place, err)
 		}
@@ -28,7 +32,7 @@ func fullGate(t *testing.T) Gate {
 		place.Connected()
 	}
 
-	return GateOf(pool)
+	return Of(pool)
 }
 
 func notNested() bool { return false }
@@ -178,7 +182,7 @@ func TestGateIsForgottenWithItsPool(t *testing.T) {
 	t.Parallel()
 
 	pool := sql.OpenDB(noConnector{})
-	shared, key := GateOf(pool).state, weak.Make(pool)
+	shared, key := Of(pool).state, weak.Make(pool)
 	_ = pool.Close()
 
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); runtime.GC() {
