@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // MemoryEngine is an engine whose database may be in memory. Such a database is lost with its connection, so the end of
@@ -58,7 +60,7 @@ func (tx *Tx) withGrace(ctx context.Context, run func(ctx context.Context) error
 	defer interrupt()
 
 	forget := context.AfterFunc(ctx, func() {
-		Sleep(extended, lateness)
+		timing.Sleep(extended, lateness)
 		interrupt()
 	})
 	defer forget()

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // ErrPending accompanies [ErrNotMigrated] if the tables are intact, but lack a migration.
@@ -43,7 +44,7 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 			return err
 		}
 
-		Sleep(ctx, pause)
+		timing.Sleep(ctx, pause)
 		pause = min(2*pause, o.db.Timing.MaxProbeBackoff)
 	}
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // Outages tracks whether the database is available, and makes work wait while it is not. A probe is a write that is
@@ -97,7 +98,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 			break
 		}
 
-		Sleep(ctx, o.backoff)
+		timing.Sleep(ctx, o.backoff)
 		o.backoff = min(2*o.backoff, o.db.Timing.MaxProbeBackoff)
 	}
 

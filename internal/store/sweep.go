@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // When a host vanishes, its connections only go silent, and each would use up a whole probe. So a probe that gets no
@@ -54,7 +56,7 @@ func (o *Outages) sweep(ctx context.Context) {
 
 		left -= wave
 
-		Sleep(unanswered, o.silence()/8)
+		timing.Sleep(unanswered, o.silence()/8)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
@@ -60,7 +61,7 @@ func (s *subscription) fetchAll(b *backlog) {
 
 			if err != nil {
 				advice.LeaseFailed.Log(s.host.Logger, err, s.fields())
-				store.Sleep(s.life.receiving, pause)
+				timing.Sleep(s.life.receiving, pause)
 				pause = min(2*pause, maxNackPause)
 
 				continue

@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
@@ -174,7 +174,7 @@ const isolationPoll = 5 * time.Millisecond
 // pollUntil reports whether a condition has become true before ctx ended.
 func pollUntil(ctx context.Context, condition func() bool) bool {
 	for !condition() {
-		store.Sleep(ctx, isolationPoll)
+		timing.Sleep(ctx, isolationPoll)
 		if ctx.Err() != nil {
 			return false
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -60,7 +61,7 @@ func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 // restAfterPoll sleeps for a random time, so that processes do not work in step.
 func (w *Workers) restAfterPoll(ctx context.Context, took time.Duration) {
 	poll := w.host.DB.Timing.Poll
-	store.Sleep(ctx, max(poll/2+rand.N(poll/2), min(restAfterFetch*took, longestRest)))
+	timing.Sleep(ctx, max(poll/2+rand.N(poll/2), min(restAfterFetch*took, longestRest)))
 }
 
 // wakeBusy wakes the subscriptions that know of due messages, and returns the queues of the idle subscriptions.

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -24,7 +25,7 @@ func (w *Writer) Lead(ctx context.Context, backlog func(ctx context.Context) (ma
 		// slightly.
 		const halfway = 30 * time.Second
 
-		store.Sleep(ctx, time.Until(time.Now().Truncate(time.Minute).Add(time.Minute+halfway)))
+		timing.Sleep(ctx, time.Until(time.Now().Truncate(time.Minute).Add(time.Minute+halfway)))
 	}
 }
 
@@ -43,7 +44,7 @@ func (w *Writer) recordBacklog(ctx context.Context, backlog func(ctx context.Con
 			return err
 		}
 
-		store.Sleep(ctx, w.db.Timing.Heartbeat)
+		timing.Sleep(ctx, w.db.Timing.Heartbeat)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -47,7 +48,7 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 
 		keys = busy
 
-		store.Sleep(ctx, pause)
+		timing.Sleep(ctx, pause)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -76,7 +77,7 @@ func (r *Registry) AwaitClaim(ctx context.Context, consumer string) error {
 	}
 
 	if v.refusal != nil {
-		store.Sleep(ctx, refusalPause)
+		timing.Sleep(ctx, refusalPause)
 	}
 
 	return v.refusal

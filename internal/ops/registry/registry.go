@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -138,7 +139,7 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	c, err := r.register(ctx, s)
 	// Another replica's registration may hold the lock.
 	for err != nil && ctx.Err() == nil && r.db.Engine.ClassifyError(err) == store.Locked {
-		store.Sleep(ctx, lockedPause)
+		timing.Sleep(ctx, lockedPause)
 
 		c, err = r.register(ctx, s)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -169,20 +170,20 @@ func (r *Registry) readApart(ctx context.Context) (own, others map[string]record
 // message for a long time. It also logs a consumer that keeps rows for longer, because the process that does the upkeep
 // may be that consumer's, and then has nothing to log.
 func (r *Registry) Watch(ctx context.Context) {
-	store.Sleep(ctx, r.db.Timing.Settle)
+	timing.Sleep(ctx, r.db.Timing.Settle)
 
 	isFirst := true
 
 	for ctx.Err() == nil {
 		if err := r.watchOnce(ctx, isFirst); err != nil { // the upkeep uses the same table, and reports the cause
-			store.Sleep(ctx, retryDelay)
+			timing.Sleep(ctx, retryDelay)
 
 			continue
 		}
 
 		isFirst = false
 
-		store.Sleep(ctx, watchInterval)
+		timing.Sleep(ctx, watchInterval)
 	}
 }
 

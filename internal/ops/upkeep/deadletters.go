@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -77,7 +78,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB, retention t
 
 		from = dead[len(dead)-1]
 
-		store.Sleep(ctx, restAfter(time.Since(start), minPurgingShare))
+		timing.Sleep(ctx, restAfter(time.Since(start), minPurgingShare))
 	}
 }
 

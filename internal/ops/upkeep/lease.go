@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -74,7 +75,7 @@ func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
 	renewed := time.Now()
 
 	for {
-		store.Sleep(ctx, u.takeInterval())
+		timing.Sleep(ctx, u.takeInterval())
 
 		start := time.Now()
 		err := u.takeLease(ctx, owner, u.DB.Timing.UpkeepLease)

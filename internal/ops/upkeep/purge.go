@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
@@ -297,7 +298,7 @@ func (p *purging) deleteBatch(
 	p.rows.Add(rows)
 
 	share := cmp.Or(p.upkeep.PurgingShare, defaultShare(time.Since(p.began), p.interval))
-	store.Sleep(ctx, restAfter(time.Since(start), share))
+	timing.Sleep(ctx, restAfter(time.Since(start), share))
 
 	return err
 }

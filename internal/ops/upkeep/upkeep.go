@@ -17,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/registry"
@@ -127,7 +128,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 			advice.UpkeepLeaseFailed.Log(u.Logger, err, u.fields())
 		}
 
-		store.Sleep(ctx, jitter(u.takeInterval()))
+		timing.Sleep(ctx, jitter(u.takeInterval()))
 	}
 
 	return nil
@@ -177,7 +178,7 @@ func (u *Upkeep) repeatDuty(ctx context.Context, d duty) {
 			failures++
 		}
 
-		store.Sleep(ctx, u.pauseAfter(failures, d.every))
+		timing.Sleep(ctx, u.pauseAfter(failures, d.every))
 	}
 }
 
