@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -22,7 +21,7 @@ import (
 //  3. [Tx.End] or the timeout, whichever comes first, gives the place to the next handler.
 //
 // After a transaction has timed out, the server may have stopped answering. Admit then probes the database before it
-// starts another timeout. If the probe fails, Admit returns an error, which makes [Outages.Hold] wait for the database.
+// starts another timeout. If the probe fails, Admit returns an error, which makes [Tracker.Hold] wait for the database.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
 	place, err := db.Gate.Enter(ctx, db.termsFor(a), isNested)
 	if err != nil {
@@ -36,7 +35,8 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 		return admission, nil
 	}
 
-	if db.mayBeSilent(a) {
+	// The applicant keeps its place during a probe, so that the redeliveries of a slow event cannot overtake it.
+	if db.Outages.For(a.ShardKey).MayBeSilent(a.Context, a.Timeout) {
 		// Give the place back without taking a connection.
 		place.Connected()
 		admission.end()
@@ -81,7 +81,7 @@ func (db *DB) termsFor(a Applicant) gate.Terms {
 		return t
 	}
 
-	// checkHealth waits up to two probe timeouts for its lock, and then runs one probe.
+	// MayBeSilent waits up to two probe timeouts for another probe, and then runs one probe.
 	longestHealthCheck := 3 * db.Timing.ProbeTimeout
 	t.Patience = a.Timeout + longestHealthCheck
 	t.Cancelled = a.Context.Done()
@@ -93,35 +93,6 @@ func (db *DB) termsFor(a Applicant) gate.Terms {
 	}
 
 	return t
-}
-
-// mayBeSilent reports whether the server may have stopped answering. It probes the database if an earlier transaction
-// has timed out. Without that probe, each waiting message would spend its own timeout on a silent server, and fail. The
-// applicant keeps its place meanwhile, so that the redeliveries of a slow event cannot overtake it.
-func (db *DB) mayBeSilent(a Applicant) bool {
-	someShardNeedsProbe := a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe)
-	if !someShardNeedsProbe && !db.Outages.NeedsProbe() {
-		return false
-	}
-
-	// A shutdown cancels the message, but says nothing about the server. So the probe does not end with the message's
-	// context, but a.Timeout later, which is as much time as the transaction would have had.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(a.Context))
-	defer cancel()
-
-	stop := context.AfterFunc(a.Context, func() { time.AfterFunc(a.Timeout, cancel) })
-	defer stop()
-
-	outages := db.Outages
-	if someShardNeedsProbe {
-		outages = outages.For(a.ShardKey).locate(ctx)
-	}
-
-	if !outages.NeedsProbe() {
-		return false
-	}
-
-	return outages.checkHealth(ctx) == unavailable || ctx.Err() != nil
 }
 
 // Begin calls begin, which uses one connection at a time. The admission ends with the transaction, at its deadline,
@@ -161,7 +132,7 @@ func (a Admission) end() {
 }
 
 // leave gives up the place, which admits the next handler. After a timeout it first asks for a probe, so that the next
-// handler finds the request in mayBeSilent. [Outages.Hold] asks for a probe too, but only after the next handler has
+// handler finds the request in MayBeSilent. [Tracker.Hold] asks for a probe too, but only after the next handler has
 // been admitted.
 func (a Admission) leave() {
 	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
@@ -171,8 +142,7 @@ func (a Admission) leave() {
 		return
 	}
 
-	a.db.Outages.timedOut.Store(true)
-	a.db.Outages.needsProbe.Store(true)
+	a.db.Outages.NoteTimeout()
 	a.place.Expel()
 }
 

@@ -112,6 +112,7 @@ func (c *cluster) newShard(name string) *DB {
 	shard.cluster = c
 	shard.shard = name
 	shard.server = c.root.server
+	shard.Outages = shard.trackOutages() // again, now that the shard has its name
 
 	return shard
 }

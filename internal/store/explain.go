@@ -25,6 +25,11 @@ func (db *DB) explain(err error) error {
 	return statementError{err}
 }
 
+// statementError marks the error of a statement or commit of the inbox.
+type statementError struct{ error }
+
+func (e statementError) Unwrap() error { return e.error }
+
 // explanations are the known causes of a failure of the inbox's own statements.
 var explanations = map[Meaning]error{
 	Missing:    ErrNotMigrated,

@@ -1,26 +1,30 @@
 package store
 
-import "context"
+import (
+	"context"
+	"database/sql/driver"
+	"time"
+)
 
-// KeyOutages are the outages that affect one shard key. In a sharded inbox, each shard has its own [Outages], so that
+// KeyTracker follows the outages that affect one shard key. In a sharded inbox, each shard has its own [Tracker], so that
 // work waits only for the shard that it needs. The key's shard is looked up only after a failure, or while some shard
 // needs a probe. The methods Hold and Excuses are in hold.go.
-type KeyOutages struct {
-	inbox *Outages // the outages on which For was called, usually those of the whole inbox
-	key   ShardKey
+type KeyTracker struct {
+	inbox *Tracker // the outages on which For was called, usually those of the whole inbox
+	key   driver.Value
 }
 
 // For returns the outages of a key's shard. For a nil key, they are the outages of o's database.
-func (o *Outages) For(key ShardKey) KeyOutages { return KeyOutages{o, key} }
+func (o *Tracker) For(key driver.Value) KeyTracker { return KeyTracker{o, key} }
 
 // locate returns the outages of the key's current shard. If the shard cannot be found, it returns the outages of the
 // whole inbox.
-func (k KeyOutages) locate(ctx context.Context) *Outages {
+func (k KeyTracker) locate(ctx context.Context) *Tracker {
 	if k.key == nil {
 		return k.inbox
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, k.inbox.db.Timing.ProbeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, k.inbox.settings.Timing.ProbeTimeout)
 	defer cancel()
 
 	shard, err := k.inbox.db.ShardOf(ctx, k.key)
@@ -28,7 +32,37 @@ func (k KeyOutages) locate(ctx context.Context) *Outages {
 		return k.inbox
 	}
 
-	return shard.Outages
+	return shard
 }
 
-func needsProbe(shard *DB) bool { return shard.Outages.NeedsProbe() }
+func (k KeyTracker) someShardNeedsProbe() bool {
+	return k.key != nil && k.inbox.db.AnyShard((*Tracker).NeedsProbe)
+}
+
+// MayBeSilent reports whether the server may have stopped answering. It probes the database if an earlier transaction
+// has timed out. Without that probe, each waiting message would spend its own timeout on a silent server, and fail.
+func (k KeyTracker) MayBeSilent(message context.Context, timeout time.Duration) bool {
+	someShardNeedsProbe := k.someShardNeedsProbe()
+	if !someShardNeedsProbe && !k.inbox.NeedsProbe() {
+		return false
+	}
+
+	// A shutdown cancels the message, but says nothing about the server. So the probe does not end with the message's
+	// context, but one timeout later, which is as much time as the transaction would have had.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(message))
+	defer cancel()
+
+	stop := context.AfterFunc(message, func() { time.AfterFunc(timeout, cancel) })
+	defer stop()
+
+	outages := k.inbox
+	if someShardNeedsProbe {
+		outages = k.locate(ctx)
+	}
+
+	if !outages.NeedsProbe() {
+		return false
+	}
+
+	return outages.checkHealth(ctx) == unavailable || ctx.Err() != nil
+}

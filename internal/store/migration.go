@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
@@ -17,15 +18,17 @@ func LacksTables(err error) bool {
 	return errors.Is(err, ErrNotMigrated) && !errors.Is(err, ErrPending)
 }
 
+const firstMigrationPause = 100 * time.Millisecond
+
 // AwaitMigration repeats check while it reports [ErrPending], and returns its last result. It returns ctx's error if
 // ctx ends first. Unlike an outage, this wait does not hold up the work that the old tables allow.
-func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Context) error) error {
-	if err := o.migrating.Acquire(ctx, 1); err != nil {
+func (db *DB) AwaitMigration(ctx context.Context, check func(ctx context.Context) error) error {
+	if err := db.migrating.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer o.migrating.Release(1)
+	defer db.migrating.Release(1)
 
-	pause := firstProbeBackoff
+	pause := firstMigrationPause
 	wasPending := false
 
 	for ctx.Err() == nil {
@@ -35,7 +38,7 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 		case errors.Is(err, ErrPending):
 			wasPending = true
 
-			o.logHeld(advice.PendingMigration, err)
+			db.Outages.LogHeld(advice.PendingMigration, err)
 		case err == nil, LacksTables(err), IsPoolClosed(err):
 			return err
 		case !wasPending:
@@ -45,7 +48,7 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 		}
 
 		timing.Sleep(ctx, pause)
-		pause = min(2*pause, o.db.Timing.MaxProbeBackoff)
+		pause = min(2*pause, db.Timing.MaxProbeBackoff)
 	}
 
 	return ctx.Err()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,8 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
-// Outages tracks whether the database is available, and makes work wait while it is not. A probe is a write that is
-// rolled back; see probe.go. Outages is safe for concurrent use.
+// Tracker tracks whether the database is available, and makes work wait while it is not. A probe is a write that is
+// rolled back; see [Database]. A Tracker is safe for concurrent use.
 //
 // The database is in one of three states:
 //
@@ -25,24 +24,23 @@ import (
 //     failure on a shard that may be an outage.
 //   - Unavailable (needsProbe and unavailable): a probe has failed, and an outage has begun.
 //
-// A successful probe makes the database available again. There is no background goroutine: [Outages.Hold] calls
+// A successful probe makes the database available again. There is no background goroutine: [Tracker.Hold] calls
 // awaitRecovery, where the goroutine that gets the probing lock probes with backoff. The other goroutines wait for that
 // lock, and then share the result. checkHealth is for callers that need an answer, and cannot wait for the end of an
 // outage.
 //
 // During an outage, messages are held rather than nacked, because a broker would redeliver them at once and drop them
 // at its delivery limit.
-type Outages struct {
-	db *DB
+type Tracker struct {
+	db       Database
+	settings TrackerSettings
 
 	needsProbe     atomic.Bool  // a probe must succeed before the next transaction begins
-	needsSpace     atomic.Bool  // the disk may be full, so the next probe is a spaceProbe
+	needsSpace     atomic.Bool  // the disk may be full, so the next probe must need space
 	timedOut       atomic.Bool  // a handler's transaction has timed out since the last successful probe
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 	stalledMilli   atomic.Int64 // when a probe last succeeded after a silence
-
-	migrating *semaphore.Weighted // a lock, held while a goroutine waits for a pending migration
 
 	probing     *semaphore.Weighted // a lock that the probing goroutine holds; it guards the fields below
 	lastSuccess time.Time           // when the last successful probe began
@@ -57,34 +55,42 @@ const (
 	outageLogInterval = time.Minute
 )
 
-func newOutages(db *DB) *Outages {
-	return &Outages{
-		db:        db,
-		migrating: semaphore.NewWeighted(1),
-		probing:   semaphore.NewWeighted(1),
-		backoff:   firstProbeBackoff,
-	}
+// NewTracker returns the tracker of a database that counts as available.
+func NewTracker(db Database, s TrackerSettings) *Tracker {
+	return &Tracker{db: db, settings: s, probing: semaphore.NewWeighted(1), backoff: firstProbeBackoff}
 }
 
 // IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
-func (o *Outages) IsUnavailable() bool {
-	isDown := func(db *DB) bool { return db.Outages.unavailable.Load() }
-
-	return isDown(o.db) || slices.ContainsFunc(o.db.KnownShards(), isDown)
+func (o *Tracker) IsUnavailable() bool {
+	return o.HasProbeFailed() || o.db.AnyShard((*Tracker).HasProbeFailed)
 }
 
+// HasProbeFailed is like IsUnavailable, and ignores the shards.
+func (o *Tracker) HasProbeFailed() bool { return o.unavailable.Load() }
+
+// NoteTimeout is called when a handler's transaction has timed out. New work then waits for a probe.
+func (o *Tracker) NoteTimeout() {
+	o.timedOut.Store(true)
+	o.needsProbe.Store(true)
+}
+
+// HasTimedOut reports whether a handler's transaction has timed out since the last successful probe.
+func (o *Tracker) HasTimedOut() bool { return o.timedOut.Load() }
+
 // NeedsProbe reports whether new work has to wait for a successful probe.
-func (o *Outages) NeedsProbe() bool { return o.needsProbe.Load() }
+func (o *Tracker) NeedsProbe() bool { return o.needsProbe.Load() }
 
 // SinceOutage returns the time since the last outage ended, minus the time that other processes may need to notice the
 // end. If there was no outage, the result is many years.
-func (o *Outages) SinceOutage() time.Duration {
-	return time.Since(time.UnixMilli(o.recoveredMilli.Load())) - o.db.Timing.ProbeTimeout - o.db.Timing.MaxProbeBackoff
+func (o *Tracker) SinceOutage() time.Duration {
+	timeToNotice := o.settings.Timing.ProbeTimeout + o.settings.Timing.MaxProbeBackoff
+
+	return time.Since(time.UnixMilli(o.recoveredMilli.Load())) - timeToNotice
 }
 
 // awaitRecovery waits for the success of a probe that begins after this call. It returns the time at which the last
 // outage ended.
-func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
+func (o *Tracker) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
 	called := time.Now()
 
 	if err := o.probing.Acquire(ctx, 1); err != nil {
@@ -99,7 +105,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 		}
 
 		timing.Sleep(ctx, o.backoff)
-		o.backoff = min(2*o.backoff, o.db.Timing.MaxProbeBackoff)
+		o.backoff = min(2*o.backoff, o.settings.Timing.MaxProbeBackoff)
 	}
 
 	if ctx.Err() == nil {
@@ -110,7 +116,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 }
 
 // explainEndedWait returns the error of work whose context has ended before a probe succeeded.
-func (o *Outages) explainEndedWait(ctx context.Context) error {
+func (o *Tracker) explainEndedWait(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	waiting := fmt.Errorf("inbox: waiting for the database: %w", cause)
 
@@ -129,10 +135,10 @@ func (o *Outages) explainEndedWait(ctx context.Context) error {
 }
 
 // checkHealth returns the result of one probe. It does not wait for the end of an outage.
-func (o *Outages) checkHealth(ctx context.Context) health {
+func (o *Tracker) checkHealth(ctx context.Context) health {
 	called := time.Now()
 
-	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
+	waiting, cancel := context.WithTimeout(ctx, 2*o.settings.Timing.ProbeTimeout)
 	defer cancel()
 
 	// Do not wait for the lock during an outage: awaitRecovery may hold it for a long time, and the result is already
@@ -163,27 +169,21 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 
 // probeSince probes unless a probe has succeeded since t, and reports whether the database is available. The caller
 // holds the probing lock.
-func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
+func (o *Tracker) probeSince(ctx context.Context, t time.Time) bool {
 	succeededSince := !o.lastSuccess.Before(t)
 	if succeededSince {
 		return true
 	}
 
 	start := time.Now()
-	kind := writeProbe
-	if o.needsSpace.Swap(false) {
-		kind = spaceProbe
-	}
+	needsSpace := o.needsSpace.Swap(false)
 
-	// Getting a connection can be slow on a healthy server. A timeout may have closed one of the idle connections.
-	hasConnection := o.db.Pool.Stats().Idle > 1
-
-	err := o.probe(ctx, kind)
-	if err == nil && hasConnection && time.Since(start) > o.silence() {
+	wasSilent, err := o.db.Probe(ctx, needsSpace)
+	if wasSilent {
 		o.stalledMilli.Store(time.Now().UnixMilli())
 	}
 
-	if err != nil && kind == spaceProbe {
+	if err != nil && needsSpace {
 		o.needsSpace.Store(true)
 	}
 
@@ -198,15 +198,15 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 
 // markAvailable records the success of a probe that began at the given time, and ends the outage if there is one. The
 // caller holds the probing lock.
-func (o *Outages) markAvailable(probed time.Time) {
+func (o *Tracker) markAvailable(probed time.Time) {
 	if !o.outageStart.IsZero() {
 		o.recovered = time.Now()
 		o.lastLogged = time.Time{}
 		o.recoveredMilli.Store(o.recovered.UnixMilli())
 
 		away := o.recovered.Sub(o.outageStart).Round(time.Millisecond)
-		fields := o.db.logFields().Add(watermill.LogFields{"away": away.String()})
-		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", fields)
+		fields := o.settings.LogFields.Add(watermill.LogFields{"away": away.String()})
+		o.settings.Logger.Info("Inbox is resuming, because its database is available again", fields)
 	}
 
 	o.lastSuccess = probed
@@ -219,7 +219,7 @@ func (o *Outages) markAvailable(probed time.Time) {
 
 // markUnavailable records the failure of a probe, which begins or continues an outage. The caller holds the probing
 // lock.
-func (o *Outages) markUnavailable(err error) {
+func (o *Tracker) markUnavailable(err error) {
 	if o.outageStart.IsZero() {
 		o.outageStart = time.Now()
 		o.lastLogged = time.Time{}
@@ -232,27 +232,27 @@ func (o *Outages) markUnavailable(err error) {
 		return
 	}
 
-	if o.db.isNamedShard() {
-		advice.ShardOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
+	if o.settings.IsShard {
+		advice.ShardOutage.Log(o.settings.Logger, err, o.settings.LogFields)
 	} else {
-		advice.DatabaseOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
+		advice.DatabaseOutage.Log(o.settings.Logger, err, o.settings.LogFields)
 	}
 }
 
-// logHeld logs why work is held although probes succeed.
-func (o *Outages) logHeld(why advice.Failure, err error) {
+// LogHeld logs why work is held although probes succeed.
+func (o *Tracker) LogHeld(why advice.Failure, err error) {
 	if !o.probing.TryAcquire(1) { // a probe is running; a later call logs the problem
 		return
 	}
 	defer o.probing.Release(1)
 
 	if o.mayLog() {
-		why.Log(o.db.Settings.Logger, err, o.db.logFields())
+		why.Log(o.settings.Logger, err, o.settings.LogFields)
 	}
 }
 
 // mayLog returns true at most once per outageLogInterval. The caller holds the probing lock.
-func (o *Outages) mayLog() bool {
+func (o *Tracker) mayLog() bool {
 	due := time.Since(o.lastLogged) >= outageLogInterval
 	if due {
 		o.lastLogged = time.Now()

@@ -11,20 +11,35 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+func (t tracked) Probe(ctx context.Context, needsSpace bool) (wasSilent bool, err error) {
+	start := time.Now()
+	kind := writeProbe
+	if needsSpace {
+		kind = spaceProbe
+	}
+
+	// Getting a connection can be slow on a healthy server. A timeout may have closed one of the idle connections.
+	hasConnection := t.db.Pool.Stats().Idle > 1
+
+	err = t.db.probe(ctx, kind)
+
+	return err == nil && hasConnection && time.Since(start) > t.db.silence(), err
+}
+
 // probe finds out whether the inbox can write: it stores a made-up event and rolls it back (see tryWriting). It returns
 // the reason of a failure, or nil if there is no evidence of an outage. So a probe that has not reached the server for
 // a reason inside this process, such as a busy or closed pool, also returns nil.
-func (o *Outages) probe(ctx context.Context, kind probeKind) error {
-	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
+func (db *DB) probe(ctx context.Context, kind probeKind) error {
+	ctx, cancel := context.WithTimeout(ctx, db.Timing.ProbeTimeout)
 	defer cancel()
 
-	finishSweep := o.sweepIfSilent(ctx)
+	finishSweep := db.sweepIfSilent(ctx)
 	defer finishSweep()
 
 	// After a restart or failover, every idle connection may be useless. Each try discards one of them.
-	for retriesLeft := o.db.Pool.Stats().Idle; ; retriesLeft-- {
-		err := o.probeOnce(ctx, kind)
-		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !o.mayBeReconnecting()
+	for retriesLeft := db.Pool.Stats().Idle; ; retriesLeft-- {
+		err := db.probeOnce(ctx, kind)
+		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !db.mayBeReconnecting()
 
 		serverWasNotAsked := poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup)
 		if serverWasNotAsked {
@@ -32,8 +47,8 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 		}
 
 		broken := errors.As(err, new(*Failure)) // Tx.runAndEnd returns a Failure only for a broken connection
-		connMayBeStale := broken || o.db.Engine.ClassifyError(err) == Outage
-		anotherConnMayHelp := connMayBeStale && !o.db.isBackendLost(err)
+		connMayBeStale := broken || db.Engine.ClassifyError(err) == Outage
+		anotherConnMayHelp := connMayBeStale && !db.isBackendLost(err)
 		if !anotherConnMayHelp || retriesLeft <= 0 || ContextErr(ctx, err) != nil {
 			return err
 		}
@@ -56,32 +71,32 @@ const spaceProbeBytes = 256 << 10
 // mayBeReconnecting reports whether a full pool counts as an outage. It does if a transaction has timed out and no
 // handler has a connection. Then either database/sql waits for a silent server to replace the closed connections, or
 // the pool's other users have them all. In both cases, no transaction can begin.
-func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.Gate.HasHolders() }
+func (db *DB) mayBeReconnecting() bool { return db.Outages.HasTimedOut() && !db.Gate.HasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
 // has replaced counts as available, so that its outage ends.
-func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
-	if o.db.IsSharded() {
+func (db *DB) probeOnce(ctx context.Context, kind probeKind) error {
+	if db.IsSharded() {
 		const noCache = 0
 
-		_, err := o.db.cluster.readTopology(ctx, noCache)
-		if err != nil || o.db.HasShards() || o.db.IsRetired() {
+		_, err := db.cluster.readTopology(ctx, noCache)
+		if err != nil || db.HasShards() || db.IsRetired() {
 			return err
 		}
 	}
 
-	return o.tryWriting(ctx, kind)
+	return db.tryWriting(ctx, kind)
 }
 
 // CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
-func (o *Outages) CheckWritable(ctx context.Context) error {
+func (db *DB) CheckWritable(ctx context.Context) error {
 	kind := quickProbe
-	if o.unavailable.Load() { // the cause may be a full disk, on which a small write can succeed
+	if db.Outages.HasProbeFailed() { // the cause may be a full disk, on which a small write can succeed
 		kind = spaceProbe
 	}
 
-	err := o.tryWriting(ctx, kind)
-	if o.db.Engine.ClassifyError(err) == Locked {
+	err := db.tryWriting(ctx, kind)
+	if db.Engine.ClassifyError(err) == Locked {
 		return nil
 	}
 
@@ -90,13 +105,13 @@ func (o *Outages) CheckWritable(ctx context.Context) error {
 
 // tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With
 // synchronous replication it rolls back to a savepoint and commits, which waits for the standby.
-func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
-	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
+func (db *DB) tryWriting(ctx context.Context, kind probeKind) error {
+	err := db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
 		if err := tx.Run(ctx, "SAVEPOINT inbox_probe"); err != nil {
 			return err
 		}
 
-		if err := o.writeProbeEvent(ctx, tx, kind); err != nil {
+		if err := db.writeProbeEvent(ctx, tx, kind); err != nil {
 			return err
 		}
 
@@ -108,7 +123,7 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	})
 
 	switch {
-	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict:
+	case errors.Is(err, errProbed), db.Engine.ClassifyError(err) == Conflict:
 		// A conflict proves that another transaction can write.
 		return nil
 	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden):
@@ -123,7 +138,7 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 var errProbed = errors.New("the probe has succeeded")
 
 // writeProbeEvent writes the record, the outputs and the stored message of a made-up event.
-func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) error {
+func (db *DB) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) error {
 	event := identity.Event{Consumer: "inbox", Source: "probe", ID: uuid.NewString()}
 	key := identity.KeyOf(event)
 
@@ -134,26 +149,26 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 	}
 
 	// A quick probe must not wait, so it reads first. After a read, SQLite reports another writer at once.
-	if o.db.Engine.OneWriter() && kind == quickProbe {
-		if _, err := o.db.Ledger.Record(ctx, tx, key, WithoutOutputs); err != nil {
+	if db.Engine.OneWriter() && kind == quickProbe {
+		if _, err := db.Ledger.Record(ctx, tx, key, WithoutOutputs); err != nil {
 			return err
 		}
 	}
 
-	events := []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}
-	if _, err := o.db.Ledger.StoreEvents(ctx, tx, events); err != nil {
+	events := []Event{{Event: event, Key: key, ShardKey: db.HomeKey()}}
+	if _, err := db.Ledger.StoreEvents(ctx, tx, events); err != nil {
 		return err
 	}
 
-	if _, err := o.db.Ledger.StoreOutputs(ctx, tx, key, Outputs{Encoded: data}); err != nil {
+	if _, err := db.Ledger.StoreOutputs(ctx, tx, key, Outputs{Encoded: data}); err != nil {
 		return err
 	}
 
-	if err := o.db.Ledger.StoreProbeMessage(ctx, tx, key, data); err != nil {
+	if err := db.Ledger.StoreProbeMessage(ctx, tx, key, data); err != nil {
 		return err
 	}
 
-	_, err := o.db.Ledger.Record(ctx, tx, key, WithoutOutputs) // sets tx.Replicated
+	_, err := db.Ledger.Record(ctx, tx, key, WithoutOutputs) // sets tx.Replicated
 
 	return err
 }

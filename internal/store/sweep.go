@@ -12,15 +12,15 @@ import (
 // answer pings the other idle connections meanwhile, and the probe's deadline closes all that stay silent.
 
 // silence returns for how long a probe may get no answer before the server counts as silent.
-func (o *Outages) silence() time.Duration { return o.db.Timing.ProbeTimeout / 5 }
+func (db *DB) silence() time.Duration { return db.Timing.ProbeTimeout / 5 }
 
 // sweepIfSilent starts a sweep unless finish is called soon. finish waits for the sweep, which ends with ctx.
-func (o *Outages) sweepIfSilent(ctx context.Context) (finish func()) {
+func (db *DB) sweepIfSilent(ctx context.Context) (finish func()) {
 	done := make(chan struct{})
-	timer := time.AfterFunc(o.silence(), func() {
+	timer := time.AfterFunc(db.silence(), func() {
 		defer close(done)
 
-		o.sweep(ctx)
+		db.sweep(ctx)
 	})
 
 	return func() {
@@ -32,11 +32,11 @@ func (o *Outages) sweepIfSilent(ctx context.Context) (finish func()) {
 
 // sweep pings ever more connections at once, until a ping has a result. A pool opens a new connection only when it has
 // no idle connection left, so that result means that all silent connections are taken.
-func (o *Outages) sweep(ctx context.Context) {
-	pool := o.db.Pool.Stats()
+func (db *DB) sweep(ctx context.Context) {
+	pool := db.Pool.Stats()
 
 	left := pool.Idle
-	if isFirstProbe := !o.unavailable.Load(); isFirstProbe && left == 0 { // a pgx pool may keep the idle connections
+	if isFirstProbe := !db.Outages.HasProbeFailed(); isFirstProbe && left == 0 { // a pgx pool may keep the idle connections
 		left = pool.MaxOpenConnections - pool.InUse
 	}
 
@@ -49,14 +49,14 @@ func (o *Outages) sweep(ctx context.Context) {
 	for wave := 1; left > 0 && unanswered.Err() == nil; wave *= 2 {
 		for range min(wave, left) {
 			pings.Go(func() {
-				o.db.pingOrDiscard(ctx)
+				db.pingOrDiscard(ctx)
 				answered()
 			})
 		}
 
 		left -= wave
 
-		timing.Sleep(unanswered, o.silence()/8)
+		timing.Sleep(unanswered, db.silence()/8)
 	}
 }
 

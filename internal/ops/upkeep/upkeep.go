@@ -92,7 +92,7 @@ func (u *Upkeep) duties() []duty {
 // Run does the upkeep while it has the lease, and stands by otherwise, until ctx ends. If the tables are missing, it
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
-	err := u.DB.Outages.AwaitMigration(ctx, schema.For(u.DB).CheckMigrated)
+	err := u.DB.AwaitMigration(ctx, schema.For(u.DB).CheckMigrated)
 	if store.LacksTables(err) && ctx.Err() == nil {
 		advice.UnmigratedUpkeep.Log(u.Logger, err, u.fields())
 
