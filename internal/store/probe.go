@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store/outage"
 )
 
 func (t tracked) Probe(ctx context.Context, needsSpace bool) (wasSilent bool, err error) {
@@ -46,7 +47,7 @@ func (db *DB) probe(ctx context.Context, kind probeKind) error {
 			return nil
 		}
 
-		broken := errors.As(err, new(*Failure)) // Tx.runAndEnd returns a Failure only for a broken connection
+		broken := errors.As(err, new(*outage.Failure)) // Tx.runAndEnd returns a Failure only for a broken connection
 		connMayBeStale := broken || db.Engine.ClassifyError(err) == Outage
 		anotherConnMayHelp := connMayBeStale && !db.isBackendLost(err)
 		if !anotherConnMayHelp || retriesLeft <= 0 || ContextErr(ctx, err) != nil {

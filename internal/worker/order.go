@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/outage"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
@@ -133,7 +134,7 @@ func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 
 	err = s.sizeLimit.check(a.Message)
 	if err == nil {
-		waiting, cancel := context.WithTimeout(s.life.receiving, store.LongestHold)
+		waiting, cancel := context.WithTimeout(s.life.receiving, outage.LongestHold)
 		defer cancel()
 
 		lease := s.newLease()

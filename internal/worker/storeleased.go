@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/outage"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
@@ -67,7 +68,7 @@ func (d *delivery) Reserve() (duplicate bool, err error) {
 			return errPredecessorFailed
 		}
 
-		stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold), nil)
+		stored, err := d.sub.storeLeased(d, time.Now().Add(outage.LongestHold), nil)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/outage"
 )
 
 // Two options limit a call. inbox.WithHandlerTimeout limits the whole attempt, through the attempt's watchdog.
@@ -15,7 +15,7 @@ import (
 // the next attempt may be running, and a message that was not stored has no lease to fence this attempt.
 func (c *Call) CheckTimeout() error {
 	if err := c.Watchdog.Err(); err != nil {
-		return &store.Failure{Err: err, Origin: store.FromHandler}
+		return &outage.Failure{Err: err, Origin: outage.FromHandler}
 	}
 
 	return nil

@@ -51,7 +51,7 @@ type Lease struct {
 	Owner    identity.Key
 	Number   int64
 	Duration time.Duration
-	Outage   time.Duration // the time since the last outage, see [store.Tracker.SinceOutage]
+	Outage   time.Duration // the time since the last outage, see [outage.Tracker.SinceOutage]
 
 	tried bool // Store has been called with this lease, and may have committed despite an error
 }

@@ -1,4 +1,12 @@
-package store
+// Package outage decides whether a message or the database is responsible for a failure, and holds work while the
+// database is unavailable. It runs no statement, and reaches the database only through [Database].
+//
+//	hold.go      repeats work after an outage
+//	failure.go   decides who is responsible for an error
+//	tracker.go   knows whether the database is available, and shares one probe among all waiting work
+//	shards.go    finds the tracker of an event's shard
+//	database.go  declares what the package needs of the database
+package outage
 
 import (
 	"context"
@@ -33,7 +41,7 @@ import (
 // at its delivery limit.
 type Tracker struct {
 	db       Database
-	settings TrackerSettings
+	settings Settings
 
 	needsProbe     atomic.Bool  // a probe must succeed before the next transaction begins
 	needsSpace     atomic.Bool  // the disk may be full, so the next probe must need space
@@ -55,8 +63,8 @@ const (
 	outageLogInterval = time.Minute
 )
 
-// NewTracker returns the tracker of a database that counts as available.
-func NewTracker(db Database, s TrackerSettings) *Tracker {
+// New returns the tracker of a database that counts as available.
+func New(db Database, s Settings) *Tracker {
 	return &Tracker{db: db, settings: s, probing: semaphore.NewWeighted(1), backoff: firstProbeBackoff}
 }
 

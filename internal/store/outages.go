@@ -5,22 +5,24 @@ import (
 	"database/sql/driver"
 	"errors"
 	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/store/outage"
 )
 
 // trackOutages returns the tracker of db's outages.
-func (db *DB) trackOutages() *Tracker {
-	return NewTracker(tracked{db}, TrackerSettings{
+func (db *DB) trackOutages() *outage.Tracker {
+	return outage.New(tracked{db}, outage.Settings{
 		Timing: &db.Timing, Logger: db.Settings.Logger, LogFields: db.logFields(), IsShard: db.isNamedShard(),
 	})
 }
 
-// tracked implements [Database]. Its method Probe is in probe.go.
+// tracked implements [outage.Database]. Its method Probe is in probe.go.
 type tracked struct{ db *DB }
 
-func (t tracked) Examine(err error) Symptoms {
+func (t tracked) Examine(err error) outage.Symptoms {
 	meaning := t.db.Engine.ClassifyError(err)
 
-	return Symptoms{
+	return outage.Symptoms{
 		ServerFailed: meaning == Outage,
 		DiskFull:     meaning == DiskFull,
 		Conflict:     meaning == Conflict,
@@ -45,7 +47,7 @@ func (t tracked) AwaitTables(ctx context.Context) (exist bool, err error) {
 	return !LacksTables(err), ContextErr(ctx, err)
 }
 
-func (t tracked) ShardOf(ctx context.Context, key driver.Value) (*Tracker, error) {
+func (t tracked) ShardOf(ctx context.Context, key driver.Value) (*outage.Tracker, error) {
 	shard, err := t.db.ShardOf(ctx, key)
 	if err != nil {
 		return nil, err
@@ -54,6 +56,6 @@ func (t tracked) ShardOf(ctx context.Context, key driver.Value) (*Tracker, error
 	return shard.Outages, nil
 }
 
-func (t tracked) AnyShard(matches func(*Tracker) bool) bool {
+func (t tracked) AnyShard(matches func(*outage.Tracker) bool) bool {
 	return slices.ContainsFunc(t.db.KnownShards(), func(shard *DB) bool { return matches(shard.Outages) })
 }

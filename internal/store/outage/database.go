@@ -1,4 +1,4 @@
-package store
+package outage
 
 import (
 	"context"
@@ -45,8 +45,8 @@ type Symptoms struct {
 	InFlight      bool // the server has ended the wait for the claim
 }
 
-// TrackerSettings configure a [Tracker].
-type TrackerSettings struct {
+// Settings configure a [Tracker].
+type Settings struct {
 	Timing    *timing.Durations
 	Logger    watermill.LoggerAdapter
 	LogFields watermill.LogFields // name the table and the shard
