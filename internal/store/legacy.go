@@ -9,8 +9,8 @@ import (
 )
 
 // The legacy format is an earlier layout of the tables, which Inbox.Migrate converts. This file recognises that format
-// by its migration versions, and makes claims find the records that a converted database has under former keys.
-// Those keys come from the legacy format or its conversion, and have nothing to do with inbox.WithFormerIdentity.
+// by its migration versions, and makes claims find the records that a converted database has under legacy keys.
+// Those keys come from the legacy format or its conversion.
 
 // LastLegacyVersion is the last migration version that the legacy format of the tables recorded. The current format has
 // version 1 and continues at 7, so the versions 2 to 6 occur only in tables that had the legacy format.
@@ -34,57 +34,57 @@ type LegacyRecords interface {
 // KeyChange has two keys of one event.
 type KeyChange struct{ Old, New identity.Key }
 
-// formerKeyEngine recognises events that a converted database holds under a former key, see [identity.FormerKeys].
+// legacyKeyEngine recognises events that a converted database holds under a legacy key, see [identity.LegacyKeys].
 // Before such an event is claimed or stored, its record is copied to the current key, which makes the delivery a
-// duplicate. An unfinished event stays in the queue under its former key. Events without former keys cost no statement.
-type formerKeyEngine struct {
+// duplicate. An unfinished event stays in the queue under its legacy key. Events without legacy keys cost no statement.
+type legacyKeyEngine struct {
 	Engine
 
 	records   LegacyRecords
 	converted atomic.Pointer[bool] // whether the tables once had the legacy format; nil until an event needs to know
 }
 
-// withFormerKeys wraps the engines that had the legacy format.
-func withFormerKeys(e Engine) Engine {
+// withLegacyKeys wraps the engines that had the legacy format.
+func withLegacyKeys(e Engine) Engine {
 	if records, ok := e.(LegacyRecords); ok {
-		return &formerKeyEngine{Engine: e, records: records}
+		return &legacyKeyEngine{Engine: e, records: records}
 	}
 
 	return e
 }
 
-func (e *formerKeyEngine) Claim(ctx context.Context, tx *Tx, event Event) (bool, error) {
-	if err := e.copyFormerRecords(ctx, tx, []Event{event}); err != nil {
+func (e *legacyKeyEngine) Claim(ctx context.Context, tx *Tx, event Event) (bool, error) {
+	if err := e.copyLegacyRecords(ctx, tx, []Event{event}); err != nil {
 		return false, err
 	}
 
 	return e.Engine.Claim(ctx, tx, event)
 }
 
-func (e *formerKeyEngine) ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
-	if err := e.copyFormerRecords(ctx, tx, events); err != nil {
+func (e *legacyKeyEngine) ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
+	if err := e.copyLegacyRecords(ctx, tx, events); err != nil {
 		return nil, err
 	}
 
 	return e.Engine.ClaimBatch(ctx, tx, events)
 }
 
-func (e *formerKeyEngine) StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
-	if err := e.copyFormerRecords(ctx, tx, events); err != nil {
+func (e *legacyKeyEngine) StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
+	if err := e.copyLegacyRecords(ctx, tx, events); err != nil {
 		return nil, err
 	}
 
 	return e.Engine.StoreEvents(ctx, tx, events)
 }
 
-func (e *formerKeyEngine) copyFormerRecords(ctx context.Context, tx *Tx, events []Event) error {
+func (e *legacyKeyEngine) copyLegacyRecords(ctx context.Context, tx *Tx, events []Event) error {
 	for _, event := range events {
-		for _, former := range identity.FormerKeys(event.Event) {
+		for _, legacy := range identity.LegacyKeys(event.Event) {
 			if converted, err := e.wasConverted(ctx, tx); err != nil || !converted {
 				return err
 			}
 
-			if err := e.records.CopyRecord(ctx, tx, KeyChange{Old: former, New: event.Key}); err != nil {
+			if err := e.records.CopyRecord(ctx, tx, KeyChange{Old: legacy, New: event.Key}); err != nil {
 				return err
 			}
 		}
@@ -95,7 +95,7 @@ func (e *formerKeyEngine) copyFormerRecords(ctx context.Context, tx *Tx, events 
 
 // wasConverted reports whether the tables once had the legacy format. It fails while they still have it, because
 // unconverted tables identify the event only by its legacy key.
-func (e *formerKeyEngine) wasConverted(ctx context.Context, tx *Tx) (bool, error) {
+func (e *legacyKeyEngine) wasConverted(ctx context.Context, tx *Tx) (bool, error) {
 	if known := e.converted.Load(); known != nil {
 		return *known, nil
 	}

@@ -25,8 +25,8 @@ func TestAShutdownNacksAWaitingMessage(t *testing.T) {
 			s.drainArrivals()
 		},
 		"behind a crash suspect": func(s *subscription, msg *message.Message) {
-			s.workers.isolation.exclusive.Store(true)
-			s.dispatchAfterIsolation(&delivery{arrived: msg, cancel: func(error) {}})
+			s.workers.quarantine.exclusive.Store(true)
+			s.dispatchAfterQuarantine(&delivery{arrived: msg, cancel: func(error) {}})
 		},
 		"with a ticket": func(_ *subscription, msg *message.Message) {
 			msg.SetContext(ordering.Start("k").Next().NewContext(msg.Context(), msg, func() {}))

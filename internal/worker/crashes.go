@@ -12,7 +12,7 @@ import (
 )
 
 // A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
-// suspect when its lease expires repeatedly, and suspects run alone (see isolation.go). Only a message whose lease
+// suspect when its lease expires repeatedly, and suspects run alone (see quarantine.go). Only a message whose lease
 // expired while it ran alone becomes a dead letter for that.
 //
 // All processes read this state from the message's last error. A fetch that takes over an expired lease puts

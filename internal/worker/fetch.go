@@ -25,7 +25,7 @@ import (
 //  1. fetchIntoFreeSlots reserves slots.
 //  2. fetch leases up to that many messages in one transaction, and gives the unused slots back.
 //  3. deliverOrComplete completes the messages that need no handler, such as a message that is out of attempts.
-//  4. dispatchFetched, in isolation.go, queues the other messages for dispatching.
+//  4. dispatchFetched, in quarantine.go, queues the other messages for dispatching.
 
 // maxFetch limits the messages that are fetched in one transaction.
 const maxFetch = 512
@@ -50,9 +50,9 @@ func (s *subscription) fetchAll(b *backlog) {
 		for b.behind.Load() && !s.life.isEnding() {
 			deliveries, slots, err := s.fetchIntoFreeSlots(b, &cursor)
 
-			isolated := s.dispatchFetched(b, deliveries)
-			if isolated {
-				cursor.rewind() // isolate has returned messages to the queue, where they lie before the cursor
+			quarantined := s.dispatchFetched(b, deliveries)
+			if quarantined {
+				cursor.rewind() // runAlone has returned messages to the queue, where they lie before the cursor
 			}
 
 			if s.life.isEnding() || b.shard.IsRetired() {

@@ -10,9 +10,9 @@ import (
 
 // Workers are the subscribers of one inbox. It is safe for concurrent use.
 type Workers struct {
-	host      Host
-	isolation isolation
-	calls     calls
+	host       Host
+	quarantine quarantine
+	calls      calls
 
 	mu            sync.Mutex
 	subscribers   map[*subscriber]int // the number of running subscriptions of each subscriber

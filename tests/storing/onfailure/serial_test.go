@@ -91,7 +91,7 @@ func TestAHungCallHoldsUpARetryOnlyForAWhileIfTheBrokerDeliversConcurrently(t *t
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "by default", func(t *testing.T, db *testdb.DB) {
-		db.SetDuration(t, "IsolationWait", 100*time.Millisecond)
+		db.SetDuration(t, "QuarantineWait", 100*time.Millisecond)
 		_, broker, calls := startCalls(t, db)
 
 		broker <- message.NewMessage("hung", nil)

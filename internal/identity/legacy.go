@@ -5,13 +5,13 @@ import "slices"
 // A key of the legacy format (schema versions 3 to 6) can hold any time from 1970 to 2^47 ms, and treats a 26-digit
 // number as a ULID. This file finds the events for which KeyOf returns a different key.
 
-// FormerKeys returns the keys other than KeyOf(ev) under which a converted legacy database may hold the event. The
+// LegacyKeys returns the keys other than KeyOf(ev) under which a converted legacy database may hold the event. The
 // result is empty for nearly all events. For the rest, the record may have one of two keys:
 //   - The untimed key. Either the migration gave it to the record (see ConvertKey), or the time in the id was outside
 //     the legacy format's range. KeyOf ignores such an id's time, and may put ev.Time into the key instead.
 //   - The legacy timed key, if the record could not be converted. For example, an event whose time is 1 January 1970
 //     gets an untimed key from KeyOf, and its legacy key has that time.
-func FormerKeys(ev Event) []Key {
+func LegacyKeys(ev Event) []Key {
 	// at is the event's time by the rules of the legacy format.
 	at, inID := anyTimeOf(ev.ID)
 	if !inID {

@@ -9,7 +9,7 @@ import (
 )
 
 // The timed keys are from the key vectors of the legacy format.
-func TestFormerKeys(t *testing.T) {
+func TestLegacyKeys(t *testing.T) {
 	t.Parallel()
 
 	plausible := time.UnixMilli(1764592087123)
@@ -29,7 +29,7 @@ func TestFormerKeys(t *testing.T) {
 		{"orders/4711", time.UnixMilli(0), "000000000000c113964d2d22e90ed165"},
 	} {
 		var got []string
-		for _, key := range identity.FormerKeys(identity.Event{Consumer: "billing", Source: "orders", ID: c.id, Time: c.at}) {
+		for _, key := range identity.LegacyKeys(identity.Event{Consumer: "billing", Source: "orders", ID: c.id, Time: c.at}) {
 			got = append(got, key.Hex())
 		}
 

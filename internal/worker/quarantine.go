@@ -13,27 +13,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// isolation lets one suspect of an inbox run at a time, while no other handler starts. A suspect is a message that may
+// quarantine lets one suspect of an inbox run at a time, while no other handler starts. A suspect is a message that may
 // have crashed a process (see crashes.go). If the process dies while a suspect runs alone, that suspect is to blame.
 //
-//  1. dispatchFetched finds a suspect among the fetched messages, sets taken, and calls isolate.
-//  2. isolate sets exclusive. From now on, takeSlots and tryStartUnstored let no other handler start.
-//  3. isolate returns the fetched messages to the table, and waits until all subscriptions are idle.
-//  4. dispatchOne leases and dispatches one message at a time, and isolate waits for each outcome.
-//  5. isolate clears exclusive, and clears taken once the last of these messages has finished.
+//  1. dispatchFetched finds a suspect among the fetched messages, sets taken, and calls runAlone.
+//  2. runAlone sets exclusive. From now on, takeSlots and tryStartUnstored let no other handler start.
+//  3. runAlone returns the fetched messages to the table, and waits until all subscriptions are idle.
+//  4. dispatchOne leases and dispatches one message at a time, and runAlone waits for each outcome.
+//  5. runAlone clears exclusive, and clears taken once the last of these messages has finished.
 //
-// The waits in steps 3 and 4 are limited, see awaitDuringIsolation.
-type isolation struct {
+// The waits in steps 3 and 4 are limited, see awaitDuringQuarantine.
+type quarantine struct {
 	taken     atomic.Bool // a subscription is running its suspects
 	exclusive atomic.Bool // other messages have to wait
 }
 
 // dispatchFetched queues fetched messages for dispatching. If a suspect is among them, it runs them one at a time
 // instead.
-func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
+func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (quarantined bool) {
 	hasSuspect := slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect })
-	if hasSuspect && s.workers.isolation.taken.CompareAndSwap(false, true) {
-		s.isolate(b, deliveries)
+	if hasSuspect && s.workers.quarantine.taken.CompareAndSwap(false, true) {
+		s.runAlone(b, deliveries)
 
 		return true
 	}
@@ -49,11 +49,11 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 	return false
 }
 
-// isolate runs messages one at a time. It first returns them all to the front of the queue, and then leases each
+// runAlone runs messages one at a time. It first returns them all to the front of the queue, and then leases each
 // message again: if they waited under their leases, a crash would count against all of them. The caller has set
-// isolation.taken.
-func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
-	s.workers.isolation.exclusive.Store(true)
+// quarantine.taken.
+func (s *subscription) runAlone(b *backlog, deliveries []*delivery) {
+	s.workers.quarantine.exclusive.Store(true)
 	advice.CrashSuspects.Log(s.host.Logger, errSuspect,
 		s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
@@ -61,7 +61,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})
 	}
 
-	s.awaitDuringIsolation(s.workers.areIdle)
+	s.awaitDuringQuarantine(s.workers.areIdle)
 
 	lastIsFinished := func() bool { return true } // no message has been dispatched yet
 
@@ -72,17 +72,17 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 		}
 
 		lastIsFinished = d.recorded.Load
-		if !s.awaitDuringIsolation(lastIsFinished) {
+		if !s.awaitDuringQuarantine(lastIsFinished) {
 			break
 		}
 	}
 
-	s.workers.isolation.exclusive.Store(false)
+	s.workers.quarantine.exclusive.Store(false)
 	s.workers.Wake()
 
 	s.handlers.Go(func() { // a slow suspect goes on beside other messages, but not beside other suspects
 		pollUntil(s.life.working, lastIsFinished)
-		s.workers.isolation.taken.Store(false)
+		s.workers.quarantine.taken.Store(false)
 	})
 }
 
@@ -120,12 +120,12 @@ func (s *subscription) setAside(d *delivery, end queue.Completion) {
 	s.completeUnhandled(d, end, mark)
 }
 
-// takeSlots reserves up to n slots, and none during an isolation.
+// takeSlots reserves up to n slots, and none during a quarantine.
 func (s *subscription) takeSlots(n int) int {
 	n = s.slots.take(n)
 
-	// Check only after taking the slots. An isolation that begins after this check then sees them in use, and waits.
-	if s.workers.isolation.exclusive.Load() {
+	// Check only after taking the slots. A quarantine that begins after this check then sees them in use, and waits.
+	if s.workers.quarantine.exclusive.Load() {
 		s.slots.give(n)
 
 		return 0
@@ -134,10 +134,10 @@ func (s *subscription) takeSlots(n int) int {
 	return n
 }
 
-// tryStartUnstored counts a running handler that has no slot, and returns false during an isolation.
+// tryStartUnstored counts a running handler that has no slot, and returns false during a quarantine.
 func (s *subscription) tryStartUnstored() bool {
 	s.unstored.Add(1)
-	if s.workers.isolation.exclusive.Load() {
+	if s.workers.quarantine.exclusive.Load() {
 		s.unstored.Add(-1)
 
 		return false
@@ -158,23 +158,23 @@ func (s *subscription) noteRedelivery() {
 	s.lastRedelivery.Store(&now)
 }
 
-// awaitDuringIsolation waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole
+// awaitDuringQuarantine waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole
 // inbox.
-func (s *subscription) awaitDuringIsolation(condition func() bool) bool {
-	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.IsolationWait)
+func (s *subscription) awaitDuringQuarantine(condition func() bool) bool {
+	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.QuarantineWait)
 	defer cancel()
 
 	return pollUntil(ctx, condition)
 }
 
-// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other
+// quarantinePoll is how often a quarantine checks its conditions. Polling keeps its cost out of the path of other
 // messages.
-const isolationPoll = 5 * time.Millisecond
+const quarantinePoll = 5 * time.Millisecond
 
 // pollUntil reports whether a condition has become true before ctx ended.
 func pollUntil(ctx context.Context, condition func() bool) bool {
 	for !condition() {
-		timing.Sleep(ctx, isolationPoll)
+		timing.Sleep(ctx, quarantinePoll)
 		if ctx.Err() != nil {
 			return false
 		}
