@@ -18,8 +18,8 @@ platforms: ## Compile the published modules for Windows and macOS
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} GOFLAGS= CGO_ENABLED=0 GOGC=400 go build '-gcflags=all=-dwarf=false -N -l' \
 			$(patsubst %,./%/...,$(filter-out cmd/% _examples/% tests%,$(MODULES))) $(COMMAND) || exit 1; done
 
-# The packages that users get. Only tests import fakedb.
-SHIPPED = $(filter-out %/fakedb,$(shell go list -find $(patsubst %,./%/...,$(filter-out _examples/% tests%,$(MODULES)))))
+# The packages that users get. Only tests import storetest.
+SHIPPED = $(filter-out %/storetest,$(shell go list -find $(patsubst %,./%/...,$(filter-out _examples/% tests%,$(MODULES)))))
 .PHONY: cover
 cover: RACE =
 cover: PACKAGES_AT_ONCE = 4

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -47,7 +47,7 @@ func TestAShutdownNacksAWaitingMessage(t *testing.T) {
 				s.life.endWorking(errClosed)
 				synctest.Wait()
 
-				if !routed.IsNacked(msg) {
+				if !msgstate.IsNacked(msg) {
 					t.Error("the message is not nacked")
 				}
 			})

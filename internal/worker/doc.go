@@ -54,7 +54,7 @@
 //	delay.go         reads the delay that a publisher has asked for
 //	republish.go     publishes the outputs of an event that is already processed
 //	crashes.go       finds the messages that may have crashed the process
-//	quarantine.go     runs such messages alone; atomics
+//	quarantine.go    runs such messages alone; atomics
 //	breaker.go       recognises an open circuit breaker; atomics
 //	collision.go     two events with one id
 //	reidentify.go    identifies a requeued dead letter that arrived without an id

@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -218,14 +218,14 @@ func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous tur
 		previous = last
 	}
 
-	ts.last[key] = turn{answer: routed.AnswerOf(msg), ticket: ticketOf(msg)}
+	ts.last[key] = turn{answer: msgstate.AnswerOf(msg), ticket: ticketOf(msg)}
 
 	return previous
 }
 
 // turn tells when a broker's message has been answered. The zero value stands for a key without an earlier message.
 type turn struct {
-	answer routed.Answer
+	answer msgstate.Answer
 	ticket *ordering.Ticket
 }
 

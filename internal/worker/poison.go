@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -69,10 +69,10 @@ func (d *delivery) newPoisonCopy(cause error) *queue.PoisonCopy {
 // markPoisoned returns a copy of msg with the metadata that Watermill's PoisonQueue adds.
 func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, cause error) *message.Message {
 	poisoned := msg.Copy()
-	poisoned.Metadata.Set(routed.PoisonReasonKey, identity.LastError(cause))
-	poisoned.Metadata.Set(routed.PoisonTopicKey, s.topic)
-	poisoned.Metadata.Set(routed.PoisonHandlerKey, s.consumer)
-	poisoned.Metadata.Set(routed.PoisonSubscriberKey, s.brokerName)
+	poisoned.Metadata.Set(msgstate.PoisonReasonKey, identity.LastError(cause))
+	poisoned.Metadata.Set(msgstate.PoisonTopicKey, s.topic)
+	poisoned.Metadata.Set(msgstate.PoisonHandlerKey, s.consumer)
+	poisoned.Metadata.Set(msgstate.PoisonSubscriberKey, s.brokerName)
 
 	if identity.IDOf(msg.Metadata, msg.UUID) == "" { // the next inbox needs an id, which must be the same in each copy
 		poisoned.UUID = uuid.NewSHA1(uuid.Nil, key[:]).String()

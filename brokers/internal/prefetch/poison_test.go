@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/poison"
 )
 
@@ -16,7 +16,7 @@ func TestAnAckWhileASourceEnds(t *testing.T) {
 	t.Parallel()
 
 	markFor := func(handler string) func(*message.Message) {
-		return func(msg *message.Message) { msg.Metadata.Set(routed.PoisonHandlerKey, handler) }
+		return func(msg *message.Message) { msg.Metadata.Set(msgstate.PoisonHandlerKey, handler) }
 	}
 
 	for name, c := range map[string]struct {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -73,7 +73,7 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (*a
 		return nil, err
 	}
 
-	setup := attempt.Setup{DB: a.DB, Event: event, Delay: routed.DelayOf(c.Message)}
+	setup := attempt.Setup{DB: a.DB, Event: event, Delay: msgstate.DelayOf(c.Message)}
 
 	// A call that runs inside the dispatched attempt shares that attempt's timeout, even if the call gets an attempt of
 	// its own. A message that has passed through an in-memory Pub/Sub is no longer inside the dispatched attempt.

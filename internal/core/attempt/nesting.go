@@ -13,7 +13,7 @@ import (
 // inner attempt. Two things would lose work there, and this file detects both:
 //
 //   - The handler writes to a host's transaction, which can still fail after the inner transaction has committed.
-//     Package route notes such a write in the [Nesting], and the call fails with [ErrOuterWrite].
+//     Package enlist notes such a write in the [Nesting], and the call fails with [ErrOuterWrite].
 //   - The inner inbox skips the handler because it has the event in its queue, and a host records the event as
 //     processed. DeferHosts tells the hosts to record nothing.
 

@@ -3,7 +3,7 @@ package attempt
 import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
 // standIn is the message that a subscriber's handler gets instead of the dispatched message, if it has no transaction.
@@ -30,5 +30,5 @@ func (a *Attempt) Original(msg *message.Message) *message.Message {
 func (a *Attempt) IsStandInNacked() bool {
 	s := a.standIn.Load()
 
-	return s != nil && routed.IsNacked(s.message)
+	return s != nil && msgstate.IsNacked(s.message)
 }

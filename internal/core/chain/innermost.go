@@ -6,7 +6,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
@@ -102,7 +102,7 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 			msg.SetContext(standIn.Context())
 		}
 
-		if routed.IsNacked(standIn) {
+		if msgstate.IsNacked(standIn) {
 			msg.Nack()
 		}
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
@@ -31,7 +31,7 @@ func TestAHandlersOwnSubscriptionDoesNotInheritConcurrency(t *testing.T) {
 		t.Error("the subscriber does not see the inbox's option")
 	}
 
-	routers, err := routed.Context("billing", "orders")
+	routers, err := msgstate.Context("billing", "orders")
 	if err != nil {
 		t.Fatal(err)
 	}

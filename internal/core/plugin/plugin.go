@@ -14,7 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
 // Routers are the routers that have the plugin of one inbox. It is safe for concurrent use.
@@ -43,7 +43,7 @@ func (rs *Routers) Add(r *message.Router) {
 		Router:        r,
 		subscriptions: make(map[*subscription]bool),
 		unassigned:    make(map[string]int),
-		subscribers:   make(map[string]routed.Subscriber),
+		subscribers:   make(map[string]msgstate.Subscriber),
 	}
 	_ = inspect.OnStart(r, followed.inspectSubscribers) // which never fails
 

@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
 // router follows one Watermill router that has the plugin. Watermill does not announce a router's start or end, so the
@@ -28,7 +28,7 @@ type router struct {
 	unassigned  map[string]int
 	unanswered  inFlight // the messages of ended subscriptions
 	stopWork    func()
-	subscribers map[string]routed.Subscriber // by handler
+	subscribers map[string]msgstate.Subscriber // by handler
 }
 
 type subscription struct {
@@ -42,7 +42,7 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
 	defer r.all.mu.Unlock()
 
 	for _, h := range handlers {
-		r.subscribers[h.Name] = routed.Subscriber{
+		r.subscribers[h.Name] = msgstate.Subscriber{
 			Redelivers:       inspect.Redelivers(h.Subscriber),
 			LimitsDeliveries: inspect.LimitsDeliveries(h.Subscriber),
 		}
@@ -51,7 +51,7 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
 	return nil
 }
 
-func (r *router) subscriberOf(handler string) routed.Subscriber {
+func (r *router) subscriberOf(handler string) msgstate.Subscriber {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
@@ -62,7 +62,7 @@ func TestAFailureThatAPresetHasTakenBackReturnsToTheBroker(t *testing.T) {
 
 	cancel(ordering.ErrTakenBack)
 	NoteInboxError(failed)
-	poisoned.msg.Metadata.Set(routed.PoisonHandlerKey, message.HandlerNameFromCtx(ctx))
+	poisoned.msg.Metadata.Set(msgstate.PoisonHandlerKey, message.HandlerNameFromCtx(ctx))
 
 	for d, want := range map[*Delivery]bool{succeeded: false, failed: true, poisoned: true} {
 		if got := d.MustReturn(); got != want {
@@ -130,7 +130,7 @@ func TestAnotherProcessCallsTheHandlerOfARepublishedCopy(t *testing.T) {
 
 			republished := message.NewMessage("1", nil)
 			if keepsMetadata {
-				republished.Metadata.Set(routed.PoisonReasonKey, errOverrun.Error())
+				republished.Metadata.Set(msgstate.PoisonReasonKey, errOverrun.Error())
 			} else {
 				<-time.After(oldOverrun + time.Second)
 			}

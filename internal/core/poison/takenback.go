@@ -7,7 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
@@ -24,7 +24,7 @@ func (d *Delivery) isTakenBack() bool {
 // isMarked reports whether Watermill's PoisonQueue has taken a message from its current handler. A message from the
 // poison topic has the name of another handler.
 func isMarked(msg *message.Message) bool {
-	handler, marked := msg.Metadata[routed.PoisonHandlerKey]
+	handler, marked := msg.Metadata[msgstate.PoisonHandlerKey]
 
 	return marked && handler == message.HandlerNameFromCtx(msg.Context())
 }

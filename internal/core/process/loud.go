@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
@@ -43,7 +43,7 @@ func (m *Member) noteStatementTimeout() {
 // cancels the message only after some seconds.
 func (c *Call) isCancelled() bool {
 	return errors.Is(c.Context.Err(), context.Canceled) ||
-		errors.Is(routed.SubscriptionOf(c.Context).Err(), context.Canceled)
+		errors.Is(msgstate.SubscriptionOf(c.Context).Err(), context.Canceled)
 }
 
 // loudError has the text of its error, and matches everything that this error matches, except for context.Canceled. It

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
 func TestKeepLoudHidesOnlyTheCancellation(t *testing.T) {
@@ -34,7 +34,7 @@ func TestKeepLoudLeavesALiveMessageOfAStoppedHandlerQuiet(t *testing.T) {
 	stop()
 
 	msg := message.NewMessage("e1", nil)
-	routed.MarkReceived(subscription, msg)
+	msgstate.MarkReceived(subscription, msg)
 
 	if err := (&Call{Context: msg.Context()}).keepLoud(context.Canceled); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v is no cancellation", err)

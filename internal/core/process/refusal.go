@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/refuse"
 )
@@ -76,7 +76,7 @@ func (p *Processor) runAfterPause(c *Call) attempt.Result {
 func (p *Processor) awaitPause(c *Call) error {
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
-	defer context.AfterFunc(routed.SubscriptionOf(c.Context), cancel)()
+	defer context.AfterFunc(msgstate.SubscriptionOf(c.Context), cancel)()
 
 	if c.IsDispatched() || c.isNested() {
 		cancel()

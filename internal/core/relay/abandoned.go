@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
 // logAbandoned logs each event that was acked although its messages have failed. Any middleware may have turned the
@@ -18,7 +18,7 @@ func (r *Relay) logAbandoned() {
 				continue
 			}
 
-			p.answer = routed.Answer{}
+			p.answer = msgstate.Answer{}
 			p.readAnswer()
 
 			if p.lastError != "" && waits(p.left) {

@@ -16,13 +16,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 // oneRow is an engine that has the outputs of one event, and counts the bytes that it writes.
 type oneRow struct {
-	fakedb.Engine
+	storetest.Engine
 
 	mu      sync.Mutex
 	encoded []byte
@@ -102,7 +102,7 @@ func (r *oneRow) newRelay(tb testing.TB, broker brokerFunc) *Relay {
 		tb.Fatal(err)
 	}
 
-	db := store.New(fakedb.New(tb, r).Pool, r, store.Tables{}, store.Settings{Unprepared: true, Logger: watermill.NopLogger{}})
+	db := store.New(storetest.New(tb, r).Pool, r, store.Tables{}, store.Settings{Unprepared: true, Logger: watermill.NopLogger{}})
 
 	return &Relay{DB: db, Publishers: publishers, HasStopped: func() bool { return false }}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -30,7 +30,7 @@ const (
 // saved, and so do returned messages that no router publishes. ctx belongs to the event's message, and returnTo gets
 // the returned messages.
 func (r *Relay) Reserve(ctx context.Context, o *wire.Outputs, returnTo Recipient) {
-	isRouted := returnTo == Router && routed.Publishes(ctx)
+	isRouted := returnTo == Router && msgstate.Publishes(ctx)
 	returnsReply := publish.IsReply(wire.Publication{Messages: o.Returned})
 
 	if waits(*o) || isRouted && !returnsReply {

@@ -8,13 +8,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 // oneShard is a sharded engine whose only shard has all keys.
 type oneShard struct {
-	fakedb.Engine
+	storetest.Engine
 	store.Sharder
 }
 
@@ -26,7 +26,7 @@ func (oneShard) ListShards(context.Context, store.Connection) ([]string, error) 
 func TestAShardsChangesStayOrderedByKey(t *testing.T) {
 	t.Parallel()
 
-	db := store.New(fakedb.New(t, fakedb.Engine{}).Pool, oneShard{}, store.Tables{}, store.Settings{Logger: watermill.NopLogger{}})
+	db := store.New(storetest.New(t, storetest.Engine{}).Pool, oneShard{}, store.Tables{}, store.Settings{Logger: watermill.NopLogger{}})
 
 	shards, err := db.Shards(t.Context())
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 func TestOvertaking(t *testing.T) {
@@ -26,7 +26,7 @@ func TestOvertaking(t *testing.T) {
 			t.Parallel()
 
 			synctest.Test(t, func(t *testing.T) {
-				f := newFixture(t, fakedb.Engine{})
+				f := newFixture(t, storetest.Engine{})
 				inner := f.beginIn(f.scope)
 
 				if c.before != "" {
@@ -48,7 +48,7 @@ func TestOvertaking(t *testing.T) {
 func TestOvertakingDependsOnTheGoroutineThatContinues(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	inner := f.beginIn(f.scope)
 
 	f.ok(f.exec(inner, insert))
@@ -88,7 +88,7 @@ func TestOpenTransactionsAddNoReadsOfTheStack(t *testing.T) {
 			t.Parallel()
 
 			questionsPerTx := func(count int) int {
-				f, owner := newFixture(t, fakedb.Engine{}), new(countingOwner)
+				f, owner := newFixture(t, storetest.Engine{}), new(countingOwner)
 				f.session.RecogniseOwner(owner)
 
 				outer := f.beginIn(f.scope)
@@ -114,7 +114,7 @@ func TestOvertakingByAnotherGoroutineCountsAfterOwnWrites(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, fakedb.Engine{})
+		f := newFixture(t, storetest.Engine{})
 		inner := f.beginIn(f.scope)
 
 		f.ok(f.exec(inner, insert))

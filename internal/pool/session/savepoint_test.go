@@ -5,14 +5,14 @@ import (
 	"database/sql"
 	"testing"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 func TestNestedTransactionsAreSavepoints(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	outer := f.beginIn(f.scope)
 	inner := f.beginIn(outer)
 
@@ -30,10 +30,10 @@ func TestNestedTransactionsAreSavepoints(t *testing.T) {
 func TestCommitRollsBackAfterAFailedStatement(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	inner := f.beginIn(f.scope)
 
-	f.is(f.exec(inner, violation), fakedb.ErrViolation)
+	f.is(f.exec(inner, violation), storetest.ErrViolation)
 	f.is(inner.Commit(), ErrRolledBack)
 	f.ok(f.session.Check())
 	f.Expect(setFirst, violation, undoFirst, closeFirst)
@@ -42,10 +42,10 @@ func TestCommitRollsBackAfterAFailedStatement(t *testing.T) {
 func TestAbortedSavepointIsRolledBackBeforeAStatementOutsideIt(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	inner := f.beginIn(f.scope)
 
-	f.is(f.exec(inner, violation), fakedb.ErrViolation)
+	f.is(f.exec(inner, violation), storetest.ErrViolation)
 	f.ok(f.exec(f.scope, insert))
 	f.ok(inner.Rollback()) // as if deferred
 	f.Expect(setFirst, violation, undoFirst, closeFirst, insert)
@@ -54,7 +54,7 @@ func TestAbortedSavepointIsRolledBackBeforeAStatementOutsideIt(t *testing.T) {
 func TestSavepointIsRolledBackWhenItsContextEnds(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	ctx, cancel := context.WithCancel(t.Context())
 
 	inner, err := f.scope.Begin(ctx, sql.LevelDefault)
@@ -69,7 +69,7 @@ func TestSavepointIsRolledBackWhenItsContextEnds(t *testing.T) {
 func TestRollbackNeverUndoesAWriteFromOutsideTheSavepoint(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 
 	reader := f.beginIn(f.scope)
 	f.ok(f.exec(f.scope, insertB))
@@ -87,11 +87,11 @@ func TestRollbackNeverUndoesAWriteFromOutsideTheSavepoint(t *testing.T) {
 func TestCheckpointRestoresAnAbortedTransaction(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 
 	restore, err := f.session.Checkpoint(1)
 	f.ok(err)
-	f.is(f.exec(f.scope, violation), fakedb.ErrViolation)
+	f.is(f.exec(f.scope, violation), storetest.ErrViolation)
 	f.ok(restore())
 	f.ok(f.session.Check())
 	f.Expect("SAVEPOINT inbox_checkpoint_1", violation, "ROLLBACK TO SAVEPOINT inbox_checkpoint_1")
@@ -100,7 +100,7 @@ func TestCheckpointRestoresAnAbortedTransaction(t *testing.T) {
 const renew = "renew the spare"
 
 // spareEngine is a [store.SpareKeeper].
-type spareEngine struct{ fakedb.Engine }
+type spareEngine struct{ storetest.Engine }
 
 func (spareEngine) CanKeepSpare(*store.Tx) bool { return true }
 func (spareEngine) RenewSpare() string          { return renew }

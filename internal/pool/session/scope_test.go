@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 // execElsewhere runs a statement outside any savepoint on another goroutine, until it has finished or waits for its turn.
@@ -25,7 +25,7 @@ func TestTurnAnotherGoroutineWaitsForTheEndOfASavepoint(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, fakedb.Engine{})
+		f := newFixture(t, storetest.Engine{})
 		inner := f.beginIn(f.scope)
 		done, began := f.execElsewhere(insertB), time.Now()
 
@@ -44,7 +44,7 @@ func TestTurnAnIdleSavepointIsShared(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, fakedb.Engine{})
+		f := newFixture(t, storetest.Engine{})
 		inner, began := f.beginIn(f.scope), time.Now()
 
 		f.ok(<-f.execElsewhere(insertB)) // the savepoint's goroutine waits for the statement
@@ -61,7 +61,7 @@ func TestTurnAStatementDoesNotWaitForAnInTx(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, fakedb.Engine{})
+		f := newFixture(t, storetest.Engine{})
 
 		_, err := f.scope.BeginInTx()
 		f.ok(err)
@@ -73,7 +73,7 @@ func TestTurnAStatementDoesNotWaitForAnInTx(t *testing.T) {
 func TestCallbackGetsAnErrorInsteadOfADeadlock(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 
 	f.ok(f.scope.Use(t.Context(), func() error {
 		defer f.scope.EnterCallback()()
@@ -129,7 +129,7 @@ func readRow() (done bool, err error) { return false, nil }
 func TestCursorStreamsUntilTheNextStatement(t *testing.T) {
 	t.Parallel()
 
-	f, r := newFixture(t, fakedb.Engine{}), new(result)
+	f, r := newFixture(t, storetest.Engine{}), new(result)
 	cursor := f.query(t.Context(), r)
 
 	if f.ok(cursor.Read(readRow)); r.buffered {
@@ -146,18 +146,18 @@ func TestCursorStreamsUntilTheNextStatement(t *testing.T) {
 func TestCursorReturnsAnErrorThatOccurredWhileItWasBuffered(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
-	cursor := f.query(t.Context(), &result{err: fakedb.ErrDeadlock})
+	f := newFixture(t, storetest.Engine{})
+	cursor := f.query(t.Context(), &result{err: storetest.ErrDeadlock})
 
 	f.is(f.exec(f.scope, insert), ErrMustRetry)
-	f.is(cursor.Read(readRow), fakedb.ErrDeadlock)
+	f.is(cursor.Read(readRow), storetest.ErrDeadlock)
 	f.Expect()
 }
 
 func TestCursorIsDiscardedWhenTheHandlerReturns(t *testing.T) {
 	t.Parallel()
 
-	f, r := newFixture(t, fakedb.Engine{}), new(result)
+	f, r := newFixture(t, storetest.Engine{}), new(result)
 	cursor := f.query(t.Context(), r)
 
 	if f.session.Settle(); !r.discarded {
@@ -172,7 +172,7 @@ func TestCursorInterruptsTheDriverOnlyWhileACallerWaits(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		f, r := newFixture(t, fakedb.Engine{}), new(result)
+		f, r := newFixture(t, storetest.Engine{}), new(result)
 		ctx, cancel := context.WithCancel(t.Context())
 		cursor := f.query(ctx, r)
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 const (
@@ -24,18 +24,18 @@ const (
 
 // fixture is a running handler and its session.
 type fixture struct {
-	*fakedb.Server
+	*storetest.Server
 
 	t       *testing.T
 	session *Session
-	handler *fakedb.Handler
+	handler *storetest.Handler
 	scope   *Scope // outside any savepoint
 }
 
 func newFixture(t *testing.T, engine store.Engine) *fixture {
 	t.Helper()
 
-	f := &fixture{Server: fakedb.New(t, engine), t: t, handler: new(fakedb.Handler)}
+	f := &fixture{Server: storetest.New(t, engine), t: t, handler: new(storetest.Handler)}
 	f.session = New(t.Context(), f.Begin(), engine, nil)
 	f.scope = f.session.Scope(f.handler)
 
@@ -80,7 +80,7 @@ func (f *fixture) ok(err error) {
 func TestScopeRefusesEverythingAfterItsHandlerHasReturned(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	inner := f.beginIn(f.scope)
 	f.handler.Returned.Store(true)
 
@@ -95,7 +95,7 @@ func TestScopeRefusesEverythingAfterItsHandlerHasReturned(t *testing.T) {
 func TestSettleFailsTheSessionIfASavepointIsOpen(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	f.beginIn(f.scope)
 
 	if f.session.Settle(); f.session.Check() == nil {
@@ -106,24 +106,24 @@ func TestSettleFailsTheSessionIfASavepointIsOpen(t *testing.T) {
 func TestConflictInterruptsTheHandlerAndStaysItsError(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	ctx, cancel := context.WithCancelCause(t.Context())
 	f.session.SetInterrupt(cancel)
 
-	f.is(f.exec(f.scope, "UPDATE deadlock"), fakedb.ErrDeadlock)
+	f.is(f.exec(f.scope, "UPDATE deadlock"), storetest.ErrDeadlock)
 	f.is(context.Cause(ctx), ErrMustRetry)
 	f.is(f.exec(f.scope, insert), ErrMustRetry)
-	f.is(f.session.Explain(nil), fakedb.ErrDeadlock)
-	f.is(f.session.Explain(errors.New("replaced")), fakedb.ErrDeadlock)
+	f.is(f.session.Explain(nil), storetest.ErrDeadlock)
+	f.is(f.session.Explain(errors.New("replaced")), storetest.ErrDeadlock)
 	f.Expect("UPDATE deadlock")
 }
 
 func TestIgnoredFailureAsksForGuards(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 
-	f.is(f.exec(f.scope, violation), fakedb.ErrViolation)
+	f.is(f.exec(f.scope, violation), storetest.ErrViolation)
 	f.is(f.exec(f.scope, insert), ErrMustRetry)
 	f.Expect(violation)
 
@@ -135,10 +135,10 @@ func TestIgnoredFailureAsksForGuards(t *testing.T) {
 func TestGuardedStatementFailsAlone(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	f.handler.Guards.Store(true)
 
-	f.is(f.exec(f.scope, violation), fakedb.ErrViolation)
+	f.is(f.exec(f.scope, violation), storetest.ErrViolation)
 	f.ok(f.exec(f.scope, insert))
 	f.ok(f.session.Check())
 	f.Expect(setFirst, violation, undoFirst, closeFirst, setFirst, insert, closeFirst)
@@ -147,20 +147,20 @@ func TestGuardedStatementFailsAlone(t *testing.T) {
 func TestPrepareIsGuardedAndUseIsNot(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	f.handler.Guards.Store(true)
 
 	f.ok(f.scope.Use(t.Context(), func() error { return nil }))
 	f.Expect()
 
-	f.is(f.scope.Prepare(t.Context(), func() error { return fakedb.ErrViolation }), fakedb.ErrViolation)
+	f.is(f.scope.Prepare(t.Context(), func() error { return storetest.ErrViolation }), storetest.ErrViolation)
 	f.Expect(setFirst, undoFirst, closeFirst)
 }
 
 func TestInterruptedStatementFailsTheSession(t *testing.T) {
 	t.Parallel()
 
-	f := newFixture(t, fakedb.Engine{})
+	f := newFixture(t, storetest.Engine{})
 	ctx, cancel := context.WithCancel(t.Context())
 
 	f.is(f.scope.Exec(ctx, &sqltext.Statement{}, nil, func() error {
@@ -190,7 +190,7 @@ func TestLeftoversCloseTheConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			f := newFixture(t, fakedb.Engine{})
+			f := newFixture(t, storetest.Engine{})
 			for _, statement := range c.statements {
 				_ = f.exec(f.scope, statement)
 			}
@@ -225,7 +225,7 @@ func TestGuardLearnsWhichStatementsMayEndTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	for _, batch := range []bool{false, true} {
-		f, guard := newFixture(t, fakedb.Engine{}), new(recordingGuard)
+		f, guard := newFixture(t, storetest.Engine{}), new(recordingGuard)
 		f.scope.Tx().Guard, f.scope.Tx().Batch = guard, batch
 
 		f.ok(f.exec(f.scope, insert))
@@ -251,7 +251,7 @@ func TestBatchFailsBeforeAStatementThatMayCommit(t *testing.T) {
 		{"CALL charge()", nil, nil},
 		{"CALL charge()", new(recordingGuard), errCommitInBatch},
 	} {
-		f := newFixture(t, fakedb.Engine{})
+		f := newFixture(t, storetest.Engine{})
 		f.scope.Tx().Guard, f.scope.Tx().Batch = c.guard, true
 
 		if f.exec(f.scope, c.statement) != nil {

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 	switchScope     = "continue where the previous switch left, or outside the nested transaction"
 )
 
-type innoDB struct{ fakedb.Engine }
+type innoDB struct{ storetest.Engine }
 
 func (innoDB) KeepsSnapshot() {}
 

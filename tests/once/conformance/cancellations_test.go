@@ -17,7 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -333,7 +333,7 @@ func TestAFailedAttemptLeavesATrace(t *testing.T) {
 				msg := delivery("e1")
 				broker <- msg
 
-				require.Eventually(t, "an answer", routed.AnswerOf(msg).IsGiven)
+				require.Eventually(t, "an answer", msgstate.AnswerOf(msg).IsGiven)
 			}
 
 			require.Equal(t, "the router's log lines", len(log.Lines(watermill.ErrorLogLevel, "Handler returned error")), c.traces)

@@ -7,9 +7,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/gate"
+	"github.com/watermill-inbox/inbox/internal/store/storetest"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -24,7 +24,7 @@ func requireEmptyGate(t *testing.T, pool *sql.DB) {
 	ctx, cancel := context.WithTimeout(t.Context(), require.Patience)
 	defer cancel()
 
-	db := store.New(pool, fakedb.Engine{}, store.Tables{}, store.Settings{Logger: watermill.NopLogger{}})
+	db := store.New(pool, storetest.Engine{}, store.Tables{}, store.Settings{Logger: watermill.NopLogger{}})
 
 	// The gate keeps one connection free, and may keep the last place from a handler that has a place already.
 	for _, handler := range running.Numbered("handler-%d", poolSize-1) {

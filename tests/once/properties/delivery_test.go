@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -79,7 +79,7 @@ func (d *delivery) run(m *machine) {
 	if d.outcome == ignoresCancellation || d.outcome == obeysCancellation {
 		// A middleware cancels, behind the plugin. A subscriber's cancellation has a grace period, and is in the model of
 		// storing/combinations.
-		ctx, cancel := context.WithCancel(context.WithValue(msg.Context(), routed.OutermostKey{}, msg.Context()))
+		ctx, cancel := context.WithCancel(context.WithValue(msg.Context(), msgstate.OutermostKey{}, msg.Context()))
 		cancel()
 		msg.SetContext(ctx)
 	}

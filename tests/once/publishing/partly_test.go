@@ -5,7 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -28,7 +28,7 @@ func TestAFailedPublishNacks(t *testing.T) {
 		msg := message.NewMessage("e1", nil)
 		source <- msg
 
-		require.Eventually(t, "an answer", routed.AnswerOf(msg).IsGiven)
-		require.Equal(t, "the message is nacked", routed.IsNacked(msg), true)
+		require.Eventually(t, "an answer", msgstate.AnswerOf(msg).IsGiven)
+		require.Equal(t, "the message is nacked", msgstate.IsNacked(msg), true)
 	})
 }

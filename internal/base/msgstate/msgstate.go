@@ -1,6 +1,7 @@
-// Package routed learns from the linked version of Watermill which values its router puts into a message's context. It
-// also tells whether a message has been acked or nacked, and whether a router has taken a handler's returned messages.
-package routed
+// Package msgstate tells what has happened to a message outside the inbox: whether it has been acked, nacked, cancelled
+// or delayed, and whether a router has taken its handler's returned messages. It learns from the linked version of
+// Watermill which values the router puts into a message's context.
+package msgstate
 
 import (
 	"context"

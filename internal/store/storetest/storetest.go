@@ -1,6 +1,6 @@
-// Package fakedb is a database for the unit tests of the packages behind Inbox.DB. Its driver records the statements
+// Package storetest is a database for the unit tests of the packages behind Inbox.DB. Its driver records the statements
 // that it receives, and its engine treats errors as PostgreSQL does. Only tests import it.
-package fakedb
+package storetest
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package route
+package enlist
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
@@ -96,7 +96,7 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *
 // transaction. It does not warn if the message may come from a middleware in front of the handler, such as PoisonQueue,
 // which is right to publish without a transaction.
 func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
-	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[routed.PoisonReasonKey] != "" {
+	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[msgstate.PoisonReasonKey] != "" {
 		return
 	}
 

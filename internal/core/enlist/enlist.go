@@ -1,6 +1,6 @@
-// Package route decides, from a context, whether a statement of Inbox.DB or a message of Inbox.Publisher joins a
+// Package enlist decides, from a context, whether a statement of Inbox.DB or a message of Inbox.Publisher joins a
 // handler's transaction. It warns of the writes and messages that miss the transaction by mistake.
-package route
+package enlist
 
 import (
 	"context"
