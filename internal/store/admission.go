@@ -21,7 +21,8 @@ import (
 //  3. [Tx.End] or the timeout, whichever comes first, gives the place to the next handler.
 //
 // After a transaction has timed out, the server may have stopped answering. Admit then probes the database before it
-// starts another timeout. If the probe fails, Admit returns an error, which makes [outage.Tracker.Hold] wait for the database.
+// starts another timeout. If the probe fails, Admit returns an error, which makes [outage.Tracker.Hold] wait for the
+// database.
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
 	place, err := db.Gate.Enter(ctx, db.termsFor(a), isNested)
 	if err != nil {
@@ -132,8 +133,8 @@ func (a Admission) end() {
 }
 
 // leave gives up the place, which admits the next handler. After a timeout it first asks for a probe, so that the next
-// handler finds the request in MayBeSilent. [outage.Tracker.Hold] asks for a probe too, but only after the next handler has
-// been admitted.
+// handler finds the request in MayBeSilent. [outage.Tracker.Hold] asks for a probe too, but only after the next handler
+// has been admitted.
 func (a Admission) leave() {
 	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
 	if !timedOut {

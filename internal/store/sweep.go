@@ -36,7 +36,8 @@ func (db *DB) sweep(ctx context.Context) {
 	pool := db.Pool.Stats()
 
 	left := pool.Idle
-	if isFirstProbe := !db.Outages.HasProbeFailed(); isFirstProbe && left == 0 { // a pgx pool may keep the idle connections
+	isFirstProbe := !db.Outages.HasProbeFailed()
+	if isFirstProbe && left == 0 { // a pgx pool may keep the idle connections
 		left = pool.MaxOpenConnections - pool.InUse
 	}
 

@@ -188,12 +188,13 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 		return nil
 	}
 
-	if h.backoff == h.outages.settings.Timing.MaxProbeBackoff { // the pause has reached its limit, so the problem has lasted
+	maxBackoff := h.outages.settings.Timing.MaxProbeBackoff
+	if h.backoff == maxBackoff { // the pause has reached its limit, so the problem has lasted
 		h.outages.LogHeld(advice.RejectedStatements, cause)
 	}
 
 	timing.Sleep(ctx, h.backoff)
-	h.backoff = min(2*h.backoff, h.outages.settings.Timing.MaxProbeBackoff)
+	h.backoff = min(2*h.backoff, maxBackoff)
 
 	switch {
 	case time.Now().After(h.deadline):

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// KeyTracker follows the outages that affect one shard key. In a sharded inbox, each shard has its own [Tracker], so that
-// work waits only for the shard that it needs. The key's shard is looked up only after a failure, or while some shard
-// needs a probe. The methods Hold and Excuses are in hold.go.
+// KeyTracker follows the outages that affect one shard key. In a sharded inbox, each shard has its own [Tracker], so
+// that work waits only for the shard that it needs. The key's shard is looked up only after a failure, or while some
+// shard needs a probe. The methods Hold and Excuses are in hold.go.
 type KeyTracker struct {
 	inbox *Tracker // the outages on which For was called, usually those of the whole inbox
 	key   driver.Value
