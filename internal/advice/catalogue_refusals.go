@@ -26,6 +26,12 @@ var (
 		"the loss of an event whose first attempt fails")
 )
 
+// SharedTable is refused at the start too. It is a [Failure], because a program ends it with inbox.WithTable instead of
+// a waiver.
+var SharedTable = failure("shared-table",
+	"Inbox refuses a consumer that a service with another schema runs in the default table",
+	"choose a table with WithTable")
+
 // bothMeanings is the fix for work without a context. It has no preference, because passing the context would hide a
 // job's status until the commit, and undo the record of a failure.
 const bothMeanings = "if it belongs to the event, pass msg.Context() down to it or add inbox.WithAutoJoin; " +

@@ -5,6 +5,23 @@
 //	start.go    refuses settings of Watermill's routers and clients, before a handler starts
 //	attempt.go  refuses what a running handler does, and fails its attempt whatever the handler makes of the error
 //	pauses.go   keeps the next call for a refused event from following at once
+//
+// Every waivable refusal passes through this package, but each mistake is found where its fact shows:
+//
+//	automatic-ack            start.go, from base/inspect
+//	batched-queue            start.go, from base/inspect
+//	unconfirmed-publisher    start.go, from base/inspect
+//	already-acked            start.go; core/admit fails the messages of an ack that the start cannot see
+//	deduplicator             start.go; core/chain logs a Deduplicator that the start cannot see
+//	write-without-context    pool/bypass/statement.go, pool/join/route.go
+//	read-without-context     pool/bypass/statement.go
+//	publish-without-context  core/enlist/messages.go
+//	outer-transaction        core/chain/chain.go, pool/bypass/statement.go, pool/join/route.go
+//	unkept-outputs           worker/delivery.go
+//	skipped-pool-hook        the module pgxinbox, through bridge/setup.go
+//	early-unlock             core/process/locks.go, pool/session/locks.go
+//
+// shared-table has no waiver, and is refused in ops/registry/claim.go.
 package refuse
 
 import (
