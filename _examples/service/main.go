@@ -1,5 +1,5 @@
 // Command service charges customers for their orders and mails them. It is a template for a production service, explained
-// in docs/rules.md. BROKER_URL selects RabbitMQ, Kafka or NATS.
+// in docs/wiring.md. BROKER_URL selects RabbitMQ, Kafka or NATS.
 //
 //	export DATABASE_URL='postgres://localhost/shop?sslmode=disable&connect_timeout=5'
 //	export BROKER_URL=amqp://guest:guest@localhost/

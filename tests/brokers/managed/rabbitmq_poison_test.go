@@ -46,7 +46,7 @@ func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 	requireNext(t, subscribe(t, sub, r.topic), "kept")
 }
 
-// The test follows the advice on watermill-amqp in docs/getting-started.md.
+// The test follows the advice on watermill-amqp in docs/wiring.md.
 func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
 	t.Parallel()
 

@@ -33,7 +33,7 @@ func TestAClientThatDropsItsOwnTimeout(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:    "with jetstream",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"Wrap each call to another service in `context.WithTimeout`"},
 		engines: engines,
 		run:     func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungJetStream(t)) },
@@ -41,7 +41,7 @@ func TestAClientThatDropsItsOwnTimeout(t *testing.T) {
 		want:    "map[0:1]",
 	}, {
 		name:    "with GORM",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"some clients then drop their own timeout"},
 		engines: engines,
 		run:     func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungGORM(t)) },

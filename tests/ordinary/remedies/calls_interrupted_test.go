@@ -23,34 +23,34 @@ func TestInterruptedCallsAndQueries(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:    "checking only a failed call for a cancellation",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Keep `err != nil` in this check."},
 		run:     succeedAfterACancellation,
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
 		name:    "an optional read outside the transaction",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Give that read `inbox.WithoutTx(ctx)`", "Run such a read outside the transaction", "and does not see the handler's writes"},
 		run:     tolerateASlowRead,
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
 		name:    "a pool of their own for optional reads",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"give such reads a small pool of their own"},
 		run:     readBesideAFullPool,
 		problem: "the read has timed out: true",
 		want:    "the read has timed out: false",
 	}, {
 		name:   "a needed query with its own timeout",
-		page:   "docs/getting-started.md",
+		page:   "docs/handlers.md",
 		quotes: []string{"its timeout is an ordinary failure"},
 		run:    returnASlowRead,
 		want:   "map[0:1], 0 poisoned",
 	}, {
 		name: "a retry loop that stops at a cancellation",
-		page: "docs/getting-started.md",
+		page: "docs/handlers.md",
 		quotes: []string{
 			"**A retry inside the handler cannot succeed after such a timeout.**",
 			"so let a repository's retry loop stop at that error",
@@ -61,14 +61,14 @@ func TestInterruptedCallsAndQueries(t *testing.T) {
 		want:    "1 failed retries, 2 calls, map[0:1]",
 	}, {
 		name:    "an idempotency key beside a refund",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"A handler that returns the cancellation skips any refund, so give a charge an idempotency key."},
 		run:     refundAfterASlowRead,
 		problem: "2 charges, 0 refunds, map[0:1]",
 		want:    "1 charges, 0 refunds, map[0:1]",
 	}, {
 		name:    "an optional read under Subscriber",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"The same lines work there, both before `InTx` and inside it."},
 		run:     tolerateASlowReadUnderSubscriber,
 		problem: "map[]",

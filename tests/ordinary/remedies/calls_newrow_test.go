@@ -21,7 +21,7 @@ func TestANewRowsIDInACall(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:    "from a handler under the middleware",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Send an INSERT's id from a second handler."},
 		run:     invoiceLink{}.run,
 		problem: "1 mails, the link works: false",

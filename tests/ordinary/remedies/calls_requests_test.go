@@ -32,7 +32,7 @@ func TestARequestThatSavesAllColumns(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:    "loses nothing without the inbox",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"**overwrites the handler's write**"},
 		engines: engines,
 		run:     overwriteRemedy{withoutInbox: true}.run,
@@ -40,14 +40,14 @@ func TestARequestThatSavesAllColumns(t *testing.T) {
 		want:    kept,
 	}, {
 		name:    "locking the row in the request",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"lock the row with `FOR UPDATE` (not on SQLite)"},
 		engines: engines,
 		run:     overwriteRemedy{forUpdate: true}.run,
 		want:    kept,
 	}, {
 		name:    "locking the row in a concurrent handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"A request or a concurrent handler that loads a row"},
 		engines: engines,
 		run:     overwriteRemedy{inHandler: true, forUpdate: true}.run,
@@ -55,7 +55,7 @@ func TestARequestThatSavesAllColumns(t *testing.T) {
 		want:    kept,
 	}, {
 		name:    "locking the row without its key",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"On PostgreSQL, prefer `FOR NO KEY UPDATE`"},
 		engines: []testdb.Engine{testdb.PGX},
 		run:     overwriteRemedy{inHandler: true, forUpdate: true, noKey: true}.run,
@@ -69,14 +69,14 @@ func TestARequestThatSavesAllColumns(t *testing.T) {
 		want:    kept,
 	}, {
 		name:    "saving only the changed column",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"save only the changed columns"},
 		engines: engines,
 		run:     overwriteRemedy{oneColumn: true}.run,
 		want:    kept,
 	}, {
 		name:    "calling before the write",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Calling before writing only narrows the race."},
 		engines: engines,
 		run:     overwriteRemedy{callFirst: true}.run,

@@ -29,7 +29,7 @@ func TestCallsUnderSubscriber(t *testing.T) {
 		want:    "the request has written",
 	}, {
 		name:    "Once around each call",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"with `Once` around each call"},
 		run:     mailAndPush,
 		problem: "3 mails, 3 pushes, map[0:1]",

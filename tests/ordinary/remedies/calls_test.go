@@ -31,7 +31,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "repeated: false, called in the outage: false",
 	}, {
 		name:    "the middleware for a quick call",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Duplicates skip the call"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     remindThreeTimes,
@@ -39,7 +39,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "4 calls",
 	}, {
 		name:    "an idempotency key for a quick call",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"each failed attempt repeats it, so pass an idempotency key"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     remindUnderCutConnections,
@@ -47,7 +47,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "2 calls, 1 reminders, map[0:1]",
 	}, {
 		name:    "Once for a quick call without a key",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"or else use `Once`"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     mailBeforeAFailingWrite,
@@ -55,7 +55,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "1 mails, map[0:1]",
 	}, {
 		name:    "a key beside Once for an interrupted call",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"which still repeats an interrupted call"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     mailInAShutdown,
@@ -63,7 +63,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "2 calls, 1 mails, map[0:1]",
 	}, {
 		name:    "a write that decides whether to call",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"unless a write decides whether to call"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:     chargeForTheLastSeat,
@@ -71,21 +71,21 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 		want:    "1 charges for one seat",
 	}, {
 		name:    "checking the handler's own context",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"not an errgroup's"},
 		run:     pushInAnErrgroup,
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
 		name:    "calling from a second handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"publish an event, and call the service from a second handler"},
 		run:     callAServiceThatReadsTheRow,
 		problem: "the service has found 0 rows",
 		want:    "the service has found 1 rows",
 	}, {
 		name:   "a pool that is smaller than the messages in flight",
-		page:   "docs/getting-started.md",
+		page:   "docs/wiring.md",
 		quotes: []string{"Messages beyond that limit wait"},
 		run:    chargeABurstOnASmallPool,
 		want:   "200 effects, 0 repeated, 0 poisoned",

@@ -40,7 +40,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 		want:   "1 mails, the link works: true, clear text: false",
 	}, {
 		name:    "a token under the middleware",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Keep the value equal in each attempt"},
 		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite's route for calls is Subscriber
 		run:     inviteUnderTheMiddleware,
@@ -55,7 +55,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 		want:    "1 charges, 0 dead letters",
 	}, {
 		name:    "a name whose lookup sometimes times out",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"make the read inside `Once`"},
 		run:     inviteWithASlowLookUp,
 		problem: "1 mails, 0 saved tokens",

@@ -19,7 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestGettingStartedChanges(t *testing.T) {
+func TestHandlersChanges(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
@@ -46,14 +46,14 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    "2 of the first 2 complete",
 	}, {
 		name:    "recording a failure outside",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Record it in a middleware."},
 		run:     guideFailureRecord(0),
 		problem: "0 saved, 0 published",
 		want:    "8 saved, 8 published",
 	}, {
 		name:    "counting after the commit under Subscriber",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"A handler of `ib.Subscriber` must do this inside its transaction, `InTx`."},
 		run:     guideCounterUnderSubscriber,
 		problem: "0 counted after the write, counted early: true",
@@ -74,7 +74,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    allOnce,
 	}, {
 		name: "counting after the commit",
-		page: "docs/getting-started.md",
+		page: "docs/handlers.md",
 		quotes: []string{
 			"Change it in `AfterCommit`,",
 			"so call `fn` yourself",
@@ -119,7 +119,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		want:    allOnce + ", 0 waiting",
 	}, {
 		name:    "waiting without a transaction",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"The middleware would hold the handler's locks meanwhile"},
 		run:     guideSlowCall,
 		problem: "8 effects, 0 repeated, 0 poisoned, waits in a transaction: true",

@@ -20,44 +20,44 @@ import (
 )
 
 // These are the habits that most services have.
-func TestGettingStartedWithCommonHabits(t *testing.T) {
+func TestHandlersWithCommonHabits(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
 		name:   "publishing after the commit",
-		page:   "docs/getting-started.md",
+		page:   "docs/handlers.md",
 		quotes: []string{"Pass the handler's context on."},
 		run:    announceACharge,
 		want:   "a receiver found no row: false",
 	}, {
 		name:    "starting a trace from the message's context",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"`tracer.Start(propagator.Extract(msg.Context(), carrier), name)`"},
 		run:     chargeInASpan,
 		problem: "0 effects, 0 repeated, 8 poisoned",
 		want:    allOnce,
 	}, {
 		name:   "dropping a failed event with its writes",
-		page:   "docs/getting-started.md",
+		page:   "docs/handlers.md",
 		quotes: []string{"`inbox.ErrSkip`, which also acks."},
 		run:    dropOrderZero(inbox.ErrSkip),
 		want:   "7 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:   "dropping a failed event and keeping its writes",
-		page:   "docs/getting-started.md",
+		page:   "docs/handlers.md",
 		quotes: []string{"`nil`, which commits and records the event."},
 		run:    dropOrderZero(nil),
 		want:   allOnce,
 	}, {
 		name:    "starting a goroutine after the commit",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"start it after the commit"},
 		run:     chargeAfterTheAck,
 		problem: "0 effects, 0 repeated, 0 poisoned, warnings []",
 		want:    "4 effects, 0 repeated, 0 poisoned, warnings []",
 	}, {
 		name:   "waiting for a goroutine",
-		page:   "docs/getting-started.md",
+		page:   "docs/handlers.md",
 		quotes: []string{"Wait for the goroutine before you return"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
@@ -73,7 +73,7 @@ func TestGettingStartedWithCommonHabits(t *testing.T) {
 		want: allOnce,
 	}, {
 		name: "leaving out the other middlewares",
-		page: "docs/getting-started.md",
+		page: "docs/wiring.md",
 		quotes: []string{
 			"Write `inbox.FailuresOnly(nil)`",
 			"Keep `WithTxTimeout`.",
@@ -93,7 +93,7 @@ func TestGettingStartedWithCommonHabits(t *testing.T) {
 		want:    "nacked",
 	}, {
 		name:   "a loop instead of a router",
-		page:   "docs/getting-started.md",
+		page:   "docs/wiring.md",
 		quotes: []string{"Follow the recipe for `Subscribe` loops"},
 		run:    chargeInALoop,
 		want:   allOnce,

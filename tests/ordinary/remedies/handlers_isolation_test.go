@@ -35,7 +35,7 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 		for _, level := range []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelSerializable} {
 			follow(t, []remedy{{
 				name:    fmt.Sprint("replacing ", name, " at ", level),
-				page:    "docs/getting-started.md",
+				page:    "docs/handlers.md",
 				quotes:  []string{"Check the handler's locks, and then raise its level"},
 				engines: testdb.Postgres,
 				run: func(t *testing.T, s *shop) string {

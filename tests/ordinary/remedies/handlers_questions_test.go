@@ -18,26 +18,26 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
+func TestHandlersWithTheThreeQuestions(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
 		name:    "wrapping another client", // tests/brokers/foreign runs the recipe with kafka-go
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Put an adapter behind `ib.Publisher`."},
 		run:     announceThroughAnotherClient,
 		problem: "receivers have found [0 0] rows",
 		want:    "receivers have found [1] rows",
 	}, {
-		name:    "leaving a streaming handler out",
+		name:    "leaving a handler out",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Name the handler in `WithoutHandlers`.", "It then gets every duplicate, and writes and publishes at once."},
+		quotes:  []string{"It then gets every duplicate, and writes and publishes at once."},
 		run:     streamAnAnswer,
 		problem: "[0 rows and 0 messages], map[0:1 word:1]",
 		want:    "[1 rows and 1 messages 2 rows and 2 messages], map[0:1 word:2]",
 	}, {
 		name:    "using the statement's time",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Use `statement_timestamp()` if you compare these times."},
 		engines: []testdb.Engine{testdb.PQ},
 		run:     func(t *testing.T, s *shop) string { return findNewPosts(t, s, "statement_timestamp()") },
@@ -58,14 +58,14 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 		want:   "map[message:1]",
 	}, {
 		name:    "marking work as done after the commit",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"A \"done\" mark **loses the event**."},
 		run:     markAsDoneInMemory,
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
 		name:    "a new id for each item",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Give each item its own id."},
 		run:     publishItemsInAHandler,
 		problem: "1 effects, 0 repeated, 0 poisoned",
@@ -79,7 +79,7 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 		want:    "3 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "one consumer for four workers",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Give only these names one consumer."},
 		run:     shareAQueue,
 		problem: "map[audit:1 work:4]",
@@ -88,7 +88,7 @@ func TestGettingStartedWithTheThreeQuestions(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "dropping an event that no retry can cure",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"undo the handler's writes and messages"},
 		run:     meetAnIncurableError,
 		problem: "nacked, nacked, map[]",

@@ -22,12 +22,12 @@ import (
 )
 
 // These are the habits that WithAutoJoin does not repair. The services have no poison queue.
-func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
+func TestHandlersWithHabitsToSearchFor(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
 		name:    "passing the context to an awaited goroutine",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Give it the context and wait for it", "On SQLite, its writes fail"},
 		engines: []testdb.Engine{testdb.SQLite, testdb.PQ, testdb.MySQL},
 		run:     writeInAnAwaitedGoroutine,
@@ -35,21 +35,21 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 		want:    "1 effects, 0 repeated, 0 poisoned, warnings []",
 	}, {
 		name:    "a new id for each retry",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Give each retry a new id"},
 		run:     retryAJob,
 		problem: "map[postponed:1]",
 		want:    "map[postponed:1 pushed:1]",
 	}, {
 		name:    "a new event for each portion",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Publish a new event, and return nil"},
 		run:     workInPortions,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    "3 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "revoking a session in the handler",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"leave an idempotent change that must not be lost"},
 		run:     revokeASession,
 		problem: "revoked: false",
@@ -63,7 +63,7 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 		want:    "map[]",
 	}, {
 		name:    "reading through ib.DB",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"Read through `ib.DB()`"},
 		engines: []testdb.Engine{testdb.SQLite, testdb.PQ, testdb.MySQL},
 		run:     readThroughASecondPool,
@@ -77,7 +77,7 @@ func TestGettingStartedWithHabitsToSearchFor(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "changing Redis after the commit",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"A change to Redis or to memory", "`ctx` **must come from the message**"},
 		run:     countInRedis,
 		problem: "5 rows, counted 9",

@@ -13,19 +13,19 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestGettingStartedUnfinishedHandlers(t *testing.T) {
+func TestHandlersUnfinishedHandlers(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{ // tests/brokers/cancellations has the whole table, on real brokers
 		name:    "returning a cancellation",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"but returns an error that comes from a cancellation**"},
 		run:     guideOtherContext,
 		problem: "0 effects, 0 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "returning a cancellation instead of saving it",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"or saves it as a result such as \"declined\""},
 		run:     guideDeclinedInAShutdown,
 		problem: "map[0 declined:1 1 declined:1], 0 poisoned",

@@ -18,7 +18,7 @@ func TestDeployment(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "probing the inbox",
-		page:    "docs/rules.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"In the readiness probe, check `ib.Ready`"},
 		run:     probeAroundAnOutage,
 		problem: "ready in an outage: true",

@@ -25,7 +25,7 @@ func TestSlowHandlersAndTimeouts(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "WithTxTimeout above a handler that outlasts Timeout",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"a handler that ignores the context still succeeds", "above `Timeout`, and above your slowest handler's time"},
 		engines: servers,
 		run:     outlastTimeout,
@@ -33,7 +33,7 @@ func TestSlowHandlersAndTimeouts(t *testing.T) {
 		want:    "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "WithTxTimeout above a slow handler without a poison queue",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"**blocks its queue, and repeats its calls to other services for ever**"},
 		engines: servers,
 		run:     outlastTxTimeoutWithoutAPoisonQueue,

@@ -28,7 +28,7 @@ func TestToolsAroundAService(t *testing.T) {
 		want:    "map[push:1]",
 	}, {
 		name:    "the rollbacks of a readiness probe",
-		page:    "docs/rules.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"Each `ib.Ready` rolls back a test write", "subtract one rollback per probe"},
 		engines: testdb.Postgres,
 		run:     countRollbacksOfProbes,

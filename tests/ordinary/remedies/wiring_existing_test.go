@@ -22,7 +22,7 @@ import (
 var errBadOrder = errors.New("a bad order")
 
 // These cases need a step that a new service would not need.
-func TestGettingStartedOnAnExistingService(t *testing.T) {
+func TestWiringOnAnExistingService(t *testing.T) {
 	t.Parallel()
 
 	const moved = "1 effects, 0 repeated, 1 poisoned, 1 invoices, waits in a transaction: false"

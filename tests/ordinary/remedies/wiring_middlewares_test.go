@@ -18,12 +18,12 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-func TestGettingStartedMiddlewares(t *testing.T) {
+func TestWiringMiddlewares(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
 		name: "adding Watermill's middlewares in order",
-		page: "docs/getting-started.md",
+		page: "docs/wiring.md",
 		quotes: []string{
 			"`PoisonQueue`, `Retry`, `IgnoreErrors` | before",
 			"`Recoverer`, `Throttle`, `DelayOnError` | before",
@@ -34,20 +34,20 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		want: "6 effects, 0 repeated, 1 poisoned, 6 sent",
 	}, {
 		name:   "retrying before the inbox",
-		page:   "docs/getting-started.md",
+		page:   "docs/wiring.md",
 		quotes: []string{"Your own middleware that retries or hides errors | before"},
 		run:    guideOwnRetry,
 		want:   "repeated writes: false",
 	}, {
 		name:    "adding the breaker before the inbox",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"`CircuitBreaker` | before"},
 		run:     guideBreaker,
 		problem: "4 effects, 0 repeated, 4 poisoned",
 		want:    allOnce,
 	}, {
 		name:    "adding Timeout after the inbox",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"`Timeout` | **after**"},
 		run:     guideTimeout,
 		problem: "poisoned: true",
@@ -64,7 +64,7 @@ func TestGettingStartedMiddlewares(t *testing.T) {
 		want:    allOnce,
 	}, {
 		name: "publishing collected events after the inbox",
-		page: "docs/getting-started.md",
+		page: "docs/wiring.md",
 		quotes: []string{
 			"Your own middleware that completes the handler's work | **after**",
 			"Inside, publish through `events` with the message's context.",

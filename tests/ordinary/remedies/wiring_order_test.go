@@ -16,7 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestGettingStartedOrderUnderALock(t *testing.T) {
+func TestWiringOrderUnderALock(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{

@@ -19,7 +19,7 @@ func TestWorkThatBelongsOnThePool(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "a migration",
-		page:    "docs/getting-started.md",
+		page:    "docs/wiring.md",
 		quotes:  []string{"Run your migrations on the pool, above `db = ib.DB()`, because a migration library that calls `Conn.Raw` can panic on `ib.DB()`."},
 		engines: []testdb.Engine{testdb.PGX}, // such a library is written for one driver
 		run:     migrateThroughTheDriver,
@@ -29,7 +29,7 @@ func TestWorkThatBelongsOnThePool(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:    "an insert that refers to a locked row",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"which does not block inserts that refer to the row"},
 		engines: []testdb.Engine{testdb.PQ},
 		run:     insertBesideALockedRow,
@@ -39,7 +39,7 @@ func TestWorkThatBelongsOnThePool(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:    "the job of a worker pool",
-		page:    "docs/getting-started.md",
+		page:    "docs/handlers.md",
 		quotes:  []string{"`errgroup`, `.Go(`", "fails once the handler has returned."},
 		run:     queueAJobForAWorker,
 		problem: "map[]",

@@ -47,7 +47,7 @@ func settingsOf(path string) settings {
 	case "docs/data-layers.md":
 		return settings{"_examples/datalayers", []string{"service.go"}}
 	case "docs/getting-started.md", "docs/monitoring.md", "docs/dead-letters.md", "docs/store-then-process.md", "docs/recipes.md",
-		"docs/identity.md", "docs/rare-cases.md", "README.md":
+		"docs/handlers.md", "docs/wiring.md", "docs/identity.md", "docs/rare-cases.md", "README.md":
 		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
 		return settings{"tests", []string{"service.go", "replies.go"}}

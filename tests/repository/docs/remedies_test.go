@@ -18,7 +18,7 @@ import (
 // mainPages are the pages on which each row of a table needs a case in tests/ordinary/remedies.
 var mainPages = []string{
 	"README.md", "docs/getting-started.md", "docs/data-layers.md", "docs/outputs.md", "docs/dead-letters.md",
-	"docs/store-then-process.md", "docs/order.md", "docs/rules.md", "docs/rare-cases.md",
+	"docs/store-then-process.md", "docs/order.md", "docs/rules.md", "docs/rare-cases.md", "docs/handlers.md", "docs/wiring.md",
 }
 
 // referenceTables are the headers of the tables on those pages that give no advice.
