@@ -19,31 +19,42 @@ func TestPageReadsPerOrderedMessageStayLevel(t *testing.T) {
 	db, _ := openOnPrivateServer(t)
 	q := subscribe(t, db.New(t), byLastDigit)
 
-	measure := func() int {
+	// measure calls settle before and after the sample.
+	measure := func(settle func()) int {
 		const show = "SHOW GLOBAL STATUS LIKE 'Innodb_buffer_pool_read_requests'"
+
+		settle()
 
 		before := sumStatus(t, db, show)
 		q.ack(t, sample)
+		settle()
 
 		return (sumStatus(t, db, show) - before) / sample
 	}
 
+	// MariaDB's purge visits each inserted or deleted row at some later time, and its reads count too. A snapshot stops the purge.
+	awaitPurge := func() {
+		if db.IsMariaDB(t) {
+			db.Exec(t, "SET GLOBAL innodb_max_purge_lag_wait = 0")
+		}
+	}
+
 	q.publish(running.Numbered("short-%d", sample)...)
 	awaitStored(t, db, sample)
-	short := measure()
+	short := measure(awaitPurge)
 
 	q.publish(running.Numbered("long-%d", backlog+sample)...)
 	awaitStored(t, db, backlog+sample)
-	long := measure()
+	long := measure(awaitPurge)
 
 	backup, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 	require.OK(t, err)
 	_, err = backup.ExecContext(t.Context(), "SELECT count(*) FROM effects") // takes the snapshot, as mysqldump --single-transaction does
 	require.OK(t, err)
 
-	early := measure()
+	early := measure(func() {})
 	q.ack(t, backlog-2*sample)
-	late := measure()
+	late := measure(func() {})
 
 	require.OK(t, backup.Rollback())
 	t.Logf("pages per message: %d with a short backlog, %d with a long one; %d beside a new snapshot, %d beside an old one", short, long, early, late)
