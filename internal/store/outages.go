@@ -41,10 +41,10 @@ func (t tracked) Examine(err error) outage.Symptoms {
 
 func (t tracked) CheckTables(ctx context.Context) error { return t.db.Settings.CheckTables(ctx, t.db) }
 
-func (t tracked) AwaitTables(ctx context.Context) (exist bool, err error) {
+func (t tracked) AwaitTables(ctx context.Context) (missing bool, err error) {
 	err = t.db.AwaitMigration(ctx, t.CheckTables)
 
-	return !LacksTables(err), ContextErr(ctx, err)
+	return LacksTables(err), ContextErr(ctx, err)
 }
 
 func (t tracked) ShardOf(ctx context.Context, key driver.Value) (*outage.Tracker, error) {

@@ -44,7 +44,7 @@ type Gate struct {
 	*state
 }
 
-// state is shared by all gates of a pool. It has no lasting reference to the pool, see states.
+// state is shared by all gates of a pool. Only its places refer to the pool, so an idle pool can be collected.
 type state struct {
 	mu         sync.Mutex
 	admitted   int // handlers that have entered and not left

@@ -18,8 +18,8 @@ type Database interface {
 	Probe(ctx context.Context, needsSpace bool) (wasSilent bool, err error)
 	// CheckTables fails unless the role can use the inbox's tables.
 	CheckTables(ctx context.Context) error
-	// AwaitTables waits for a pending migration, and reports whether the tables exist. It fails only if ctx ends.
-	AwaitTables(ctx context.Context) (exist bool, err error)
+	// AwaitTables waits for a pending migration, and reports whether the tables are missing. It fails only if ctx ends.
+	AwaitTables(ctx context.Context) (missing bool, err error)
 
 	// ShardOf returns the tracker of a shard key's shard.
 	ShardOf(ctx context.Context, key driver.Value) (*Tracker, error)

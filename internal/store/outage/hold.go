@@ -161,12 +161,12 @@ func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithDeadline(ctx, h.deadline)
 	defer cancel()
 
-	tablesExist, err := h.outages.db.AwaitTables(ctx)
+	tablesMissing, err := h.outages.db.AwaitTables(ctx)
 
 	switch {
 	case err != nil:
 		return excusedError{cause}
-	case !tablesExist:
+	case tablesMissing:
 		return cause
 	default:
 		h.migrated = true
