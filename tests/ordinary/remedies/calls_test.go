@@ -25,7 +25,7 @@ func TestCallsUnderTheMiddleware(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "the middleware for a handler that writes",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"writes rows or publishes", "A chosen handler stops while the database is down."},
+		quotes:  []string{"writes rows or publishes", "While the database is down, their messages wait."},
 		run:     chargeThroughAnOutage,
 		problem: "repeated: true, called in the outage: true",
 		want:    "repeated: false, called in the outage: false",
