@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -27,6 +29,8 @@ const (
 	returnsOutputs
 	ignoresCancellation
 	undoesSavepoint
+	writesLate
+	unlocks
 	commitsItself // the last of those that leave an effect
 	rollsBackItself
 	fails
@@ -36,13 +40,16 @@ const (
 	nacks
 	obeysCancellation
 	swallowsSQLError
+	failsAndWritesLate
+	dropsContext
 	outcomes
 )
 
 func (o outcome) String() string {
 	return [...]string{
-		"succeeds", "returns outputs", "ignores cancellation", "undoes a savepoint", "commits itself", "rolls back itself", "fails",
-		"fails with outputs", "panics", "skips", "nacks", "obeys cancellation", "swallows an SQL error",
+		"succeeds", "returns outputs", "ignores cancellation", "undoes a savepoint", "writes late", "unlocks", "commits itself",
+		"rolls back itself", "fails", "fails with outputs", "panics", "skips", "nacks", "obeys cancellation", "swallows an SQL error",
+		"fails and writes late", "drops its context",
 	}[o]
 }
 
@@ -63,6 +70,8 @@ type delivery struct {
 	returned  []string
 	err       error
 	panicked  any
+
+	goroutines sync.WaitGroup // of the handler
 }
 
 func (d *delivery) String() string {
@@ -71,6 +80,7 @@ func (d *delivery) String() string {
 }
 
 func (d *delivery) run(m *machine) {
+	defer d.goroutines.Wait()
 	defer func() { d.panicked = recover() }()
 
 	msg := message.NewMessage(m.ids[d.event.id], nil)
@@ -93,7 +103,7 @@ func (d *delivery) run(m *machine) {
 }
 
 func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message, error) {
-	ctx := msg.Context()
+	ctx, db := msg.Context(), m.processes[d.process].DB()
 
 	tx, ok := inbox.TxFromContext(ctx)
 	if !ok {
@@ -122,6 +132,23 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 		if !errors.Is(err, errHandler) {
 			return nil, fmt.Errorf("InTx: %w", err)
 		}
+	case writesLate, failsAndWritesLate:
+		returned := make(chan struct{})
+		defer close(returned)
+
+		d.goroutines.Go(func() {
+			<-returned
+
+			_, _ = db.ExecContext(context.WithoutCancel(ctx), m.insert, d.secondEffect()) // the model checks the row
+		})
+
+		if d.outcome == failsAndWritesLate {
+			return nil, errHandler
+		}
+	case unlocks:
+		return nil, d.writeUnderLock(ctx, m, db)
+	case dropsContext:
+		_, _ = db.ExecContext(context.Background(), m.insert, d.effect()+" on the pool")
 	case commitsItself:
 		err := tx.Commit()
 		if err == nil {
@@ -149,6 +176,25 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 
 	return nil, nil
 }
+
+// writeUnderLock releases a session lock after a write, and fails unless the lock lasts.
+func (d *delivery) writeUnderLock(ctx context.Context, m *machine, db *sql.DB) error {
+	lock, isFree := rand.Int64(), false
+
+	_, lockErr := db.ExecContext(ctx, "SELECT pg_advisory_lock($1)", lock)
+	_, writeErr := db.ExecContext(ctx, m.insert, d.secondEffect())
+	_, unlockErr := db.ExecContext(ctx, "SELECT pg_advisory_unlock($1)", lock)
+
+	err := errors.Join(lockErr, writeErr, unlockErr, m.db.QueryRow("SELECT pg_try_advisory_xact_lock($1)", lock).Scan(&isFree))
+	if err == nil && isFree {
+		return errors.New("the lock has ended before the commit")
+	}
+
+	return err
+}
+
+// secondEffect returns the second row of the outcomes writesLate and unlocks.
+func (d *delivery) secondEffect() string { return d.effect() + " again" }
 
 // effect returns what the handler writes.
 func (d *delivery) effect() string {

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -98,6 +99,10 @@ func newMachine(t *testing.T, seed uint64) *machine {
 
 	t.Cleanup(func() { pgx.Close() })
 
+	for _, pool := range []*sql.DB{db.DB, pgx} {
+		t.Cleanup(timing.Set(pool, func(d *timing.Durations) { d.Refusal = time.Millisecond }))
+	}
+
 	m := &machine{
 		t:       t,
 		random:  rand.New(rand.NewPCG(seed, 0)),
@@ -123,6 +128,7 @@ func (m *machine) restart(process int) {
 
 	opts := append(append(running.Batching(),
 		inbox.WithTable(m.db.Inbox()),
+		inbox.WithLogger(watermill.NopLogger{}),
 		inbox.WithConsumer(func(msg *message.Message) string { return msg.Metadata["consumer"] }),
 	), m.options[process]...)
 
@@ -132,6 +138,7 @@ func (m *machine) restart(process int) {
 	}
 
 	m.processes[process] = ib
+	m.t.Cleanup(func() { ib.DB().Close() })
 }
 
 func (m *machine) step() {

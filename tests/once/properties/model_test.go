@@ -61,6 +61,10 @@ func (m *model) deliveredCopies(ev event, copies []*delivery) error {
 			known = true
 			m.processed[ev] = d.made
 			m.effects[d.effect()]++
+
+			if d.outcome == writesLate || d.outcome == unlocks {
+				m.effects[d.secondEffect()]++
+			}
 		}
 	}
 
@@ -104,7 +108,7 @@ func (d *delivery) check(stored []string) error {
 	ok := false
 
 	switch d.outcome {
-	case fails, failsWithOutputs:
+	case fails, failsWithOutputs, failsAndWritesLate:
 		ok = errors.Is(d.err, errHandler) && d.panicked == nil
 	case panics:
 		ok = d.panicked == any(errHandler)
@@ -112,7 +116,7 @@ func (d *delivery) check(stored []string) error {
 		ok = d.err == nil && d.panicked == nil
 	case obeysCancellation:
 		ok = errors.Is(d.err, context.Canceled) && d.panicked == nil
-	case commitsItself, rollsBackItself, swallowsSQLError:
+	case commitsItself, rollsBackItself, swallowsSQLError, dropsContext:
 		ok = d.err != nil && d.panicked == nil
 	}
 
