@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/internal/core/refuse"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -35,7 +36,9 @@ func (m *model) forgot(ev event, known bool) error {
 func (m *model) delivered(group []*delivery) error {
 	byEvent := make(map[event][]*delivery)
 	for _, d := range group {
-		byEvent[d.event] = append(byEvent[d.event], d)
+		if !d.endedInPause() {
+			byEvent[d.event] = append(byEvent[d.event], d)
+		}
 	}
 
 	for ev, copies := range byEvent {
@@ -83,6 +86,13 @@ func (m *model) deliveredCopies(ev event, copies []*delivery) error {
 	}
 
 	return nil
+}
+
+// endedInPause reports whether a cancelled delivery has met the pause after a refusal. It then fails without waiting.
+func (d *delivery) endedInPause() bool {
+	isCancelled := d.outcome == ignoresCancellation || d.outcome == obeysCancellation
+
+	return isCancelled && d.runs == 0 && refuse.Is(d.err)
 }
 
 // check checks what the middleware has returned. stored are the outputs that were committed for the event.
