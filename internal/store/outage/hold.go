@@ -207,11 +207,8 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 }
 
 // Excuses reports whether the message is not responsible for a handler's error, so that the attempt does not count. It
-// classifies the error as [Tracker.Hold] does, but probes the database at most once, and does not wait for the end of
-// an outage.
-func (o *Tracker) Excuses(ctx context.Context, err error) bool { return o.For(nil).Excuses(ctx, err) }
-
-// Excuses is like [Tracker.Excuses], and probes only the key's shard.
+// classifies the error as [Tracker.Hold] does, but probes the key's shard at most once, and does not wait for the end
+// of an outage.
 func (k KeyTracker) Excuses(ctx context.Context, err error) bool {
 	if IsExcused(err) {
 		return true
