@@ -26,9 +26,7 @@ import (
 func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
 	place, err := db.Gate.Enter(ctx, db.termsFor(a), isNested)
 	if err != nil {
-		err = poolInUseError(db.Pool.Stats().MaxOpenConnections, err)
-
-		return Admission{}, fmt.Errorf("%w: %w", errNoTransaction, err)
+		return Admission{}, db.explainEndedWait(err)
 	}
 
 	admission := Admission{db: db, place: place}
@@ -48,6 +46,11 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 	admission.deadline = time.Now().Add(a.Timeout)
 
 	return admission, nil
+}
+
+// explainEndedWait returns the error of a handler that has given up its wait at the gate.
+func (db *DB) explainEndedWait(err error) error {
+	return fmt.Errorf("%w: %w", errNoTransaction, poolInUseError(db.Pool.Stats().MaxOpenConnections, err))
 }
 
 // Applicant describes a transaction in which user code is to run.

@@ -153,13 +153,19 @@ func (g Gate) admitOrQueue(t Terms, p *Place) (turn chan struct{}, isBottleneck 
 		return nil, false
 	}
 
+	return turn, g.noteQueueing(l)
+}
+
+// noteQueueing is called for a line that has got another waiter. It reports whether the line has now waited for so long
+// that the user should hear of it. The caller holds mu.
+func (g Gate) noteQueueing(l *line) bool {
 	// A handler also waits for a moment while other handlers are connecting, which a larger pool would hardly change.
 	stats := g.pool.Stats()
 	if max(g.admitted, stats.InUse) >= stats.MaxOpenConnections-g.queue.spare(l, stats.MaxOpenConnections) {
 		l.queueing.begin()
 	}
 
-	return turn, l.queueing.takeReport(timing.For(g.pool).Queueing)
+	return l.queueing.takeReport(timing.For(g.pool).Queueing)
 }
 
 // await waits until turn is closed. It fails if ctx ends, and with [ErrStalled] if the patience or the timeout of the
