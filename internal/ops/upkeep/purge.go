@@ -21,10 +21,6 @@ import (
 func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
 	const dropsPartitions = false
 
-	if err := u.Registry.CheckPurge(ctx); err != nil {
-		return 0, err
-	}
-
 	err = catchPanic(func() (err error) {
 		rows, err = u.purgeTables(ctx, age, manualPurgeInterval, dropsPartitions)
 
