@@ -66,6 +66,7 @@ endif
 bench_figures: bench_adoption bench_contention ## Measure all figures of docs/performance.md into tests/bench/*.json; 30 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group ordering
+	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -width 1 -group serial
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
 	@bin/bench -json tests/bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
@@ -75,8 +76,8 @@ bench_adoption: ## Measure only the figures of the README's diff, into tests/ben
 	@go run ./tests/bench -json tests/bench/adoption.json -rtt 1ms -rounds 5 -duration 2s -drivers pgx,mysql -group adoption,connector $(ARGS)
 
 .PHONY: bench_contention
-bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 1 minute
-	@go run ./tests/bench -json tests/bench/contention.json -rounds 5 -duration 800ms -drivers pgx,pq,mysql -group contention $(ARGS)
+bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 3 minutes
+	@go run ./tests/bench -json tests/bench/contention.json -rounds 5 -duration 2s -drivers pgx,pq,mysql -group contention $(ARGS)
 
 .PHONY: bench_report
 bench_report: ## Generate the tables and the chart of docs/performance.md from tests/bench/*.json
