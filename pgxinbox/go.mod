@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/watermill-inbox/inbox v0.0.0-20270104231254-aeb5338c3f0c
+	github.com/watermill-inbox/inbox v0.0.0-20270105041656-4b77153cdc33
 )
 
 require (

@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.62.0
 	github.com/ThreeDotsLabs/watermill v1.5.2
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20270104231254-aeb5338c3f0c
+	github.com/watermill-inbox/inbox v0.0.0-20270105041656-4b77153cdc33
 )
 
 require (
