@@ -28,7 +28,7 @@ func TestGoZero(t *testing.T) {
 
 				return err
 			})
-		}), "begun without that context")
+		}), "begun without the handler's context")
 		db.RequireOnce(t)
 	})
 
