@@ -58,6 +58,7 @@ type spec struct {
 
 func queues(broker string) amqp.Config {
 	c := amqp.NewDurableQueueConfig(broker)
+	c.Publish.ConfirmDelivery = true
 	c.Queue.Arguments = map[string]any{"x-expires": int32(10 * 60 * 1000)} // the broker is shared
 
 	return c
