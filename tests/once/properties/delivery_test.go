@@ -1,14 +1,17 @@
 package properties_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -19,6 +22,13 @@ import (
 // event is an id and a consumer, both by their index.
 type event struct {
 	consumer, id int
+	retryOf      string // the consumer's attempt that has sent the message as a delayed copy, or ""
+}
+
+// arrival is a message for a consumer, and the event that the model sees in it.
+type arrival struct {
+	event   event
+	message *message.Message
 }
 
 // outcome says how a handler ends.
@@ -31,6 +41,8 @@ const (
 	undoesSavepoint
 	writesLate
 	unlocks
+	writesInAStep
+	retriesLater
 	commitsItself // the last of those that leave an effect
 	rollsBackItself
 	fails
@@ -42,32 +54,40 @@ const (
 	swallowsSQLError
 	failsAndWritesLate
 	dropsContext
+	failsAfterAStep
 	outcomes
 )
 
 func (o outcome) String() string {
 	return [...]string{
-		"succeeds", "returns outputs", "ignores cancellation", "undoes a savepoint", "writes late", "unlocks", "commits itself",
-		"rolls back itself", "fails", "fails with outputs", "panics", "skips", "nacks", "obeys cancellation", "swallows an SQL error",
-		"fails and writes late", "drops its context",
+		"succeeds", "returns outputs", "ignores cancellation", "undoes a savepoint", "writes late", "unlocks", "writes in a step",
+		"retries later", "commits itself", "rolls back itself", "fails", "fails with outputs", "panics", "skips", "nacks",
+		"obeys cancellation", "swallows an SQL error", "fails and writes late", "drops its context", "fails after a step",
 	}[o]
 }
 
 func (o outcome) leavesEffect() bool { return o <= commitsItself }
 
+func (o outcome) writesTwice() bool { return o == writesLate || o == unlocks || o == writesInAStep }
+
+// retryOfKey is the metadata from which the model, and not the inbox, learns event.retryOf.
+const retryOfKey = "retry_of"
+
 var errHandler = errors.New("the handler failed")
 
 // delivery is a message, and what happened to it.
 type delivery struct {
-	event   event
+	arrival
+
 	process int
 	outcome outcome
 	attempt string
+	delay   time.Duration // of the outcome retriesLater
 
 	runs      int // of the handler
 	committed int // successful commits by the handler itself
 	made      []string
-	returned  []string
+	returned  []*message.Message
 	err       error
 	panicked  any
 
@@ -75,15 +95,15 @@ type delivery struct {
 }
 
 func (d *delivery) String() string {
-	return fmt.Sprintf("{%s: process %d, consumer %d, event %d, handler %s: %d runs, %d commits, outputs %d, error %v, panic %v}",
-		d.attempt, d.process, d.event.consumer, d.event.id, d.outcome, d.runs, d.committed, len(d.returned), d.err, d.panicked)
+	return fmt.Sprintf("{%s: process %d, event %+v, handler %s: %d runs, %d commits, outputs %d, error %v, panic %v}",
+		d.attempt, d.process, d.event, d.outcome, d.runs, d.committed, len(d.returned), d.err, d.panicked)
 }
 
 func (d *delivery) run(m *machine) {
 	defer d.goroutines.Wait()
 	defer func() { d.panicked = recover() }()
 
-	msg := message.NewMessage(m.ids[d.event.id], nil)
+	msg := d.message.Copy()
 	msg.Metadata.Set("consumer", consumers[d.event.consumer])
 
 	if d.outcome == ignoresCancellation || d.outcome == obeysCancellation {
@@ -94,12 +114,11 @@ func (d *delivery) run(m *machine) {
 		msg.SetContext(ctx)
 	}
 
-	out, err := m.processes[d.process].Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	d.returned, d.err = m.processes[d.process].Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		d.runs++
 
 		return d.handle(m, msg)
 	})(msg)
-	d.returned, d.err = running.UUIDs(out), err
 }
 
 func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message, error) {
@@ -147,6 +166,17 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 		}
 	case unlocks:
 		return nil, d.writeUnderLock(ctx, m, db)
+	case writesInAStep:
+		return nil, d.writeInStep(ctx, m, db)
+	case failsAfterAStep:
+		return nil, cmp.Or(d.writeInStep(ctx, m, db), errHandler)
+	case retriesLater:
+		retry := msg.Copy()
+		retry.Metadata.Set(retryOfKey, d.attempt)
+		delay.Message(retry, delay.For(d.delay))
+		d.made = []string{retry.UUID}
+
+		return []*message.Message{retry}, nil
 	case dropsContext:
 		_, _ = db.ExecContext(context.Background(), m.insert, d.effect()+" on the pool")
 	case commitsItself:
@@ -193,7 +223,37 @@ func (d *delivery) writeUnderLock(ctx context.Context, m *machine, db *sql.DB) e
 	return err
 }
 
-// secondEffect returns the second row of the outcomes writesLate and unlocks.
+// writeInStep writes in a step of Once. If a failed attempt had saved that step, the event would lack the row.
+func (d *delivery) writeInStep(ctx context.Context, m *machine, db *sql.DB) error {
+	_, err := inbox.Once(ctx, "step", func(ctx context.Context) ([]byte, error) {
+		_, err := db.ExecContext(ctx, m.insert, d.secondEffect())
+
+		return nil, err
+	})
+
+	return err
+}
+
+// retries returns the arrivals of the delayed copy that the middleware has returned, if any. The copy is a new event for
+// the consumer that has sent it, and the original event for the other consumer.
+func (d *delivery) retries() (arrivals []arrival) {
+	if len(d.returned) == 0 || d.returned[0].Metadata[retryOfKey] == "" {
+		return nil
+	}
+
+	for consumer := range consumers {
+		ev := event{consumer: consumer, id: d.event.id}
+		if consumer == d.event.consumer {
+			ev.retryOf = d.returned[0].Metadata[retryOfKey]
+		}
+
+		arrivals = append(arrivals, arrival{ev, d.returned[0]})
+	}
+
+	return arrivals
+}
+
+// secondEffect returns the second row of the outcomes that write twice.
 func (d *delivery) secondEffect() string { return d.effect() + " again" }
 
 // effect returns what the handler writes.

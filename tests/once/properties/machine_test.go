@@ -83,6 +83,7 @@ type machine struct {
 	ids       []string
 	insert    string
 	attempts  int
+	retries   []arrival // of the delayed copies that handlers have sent
 	model     *model
 }
 
@@ -150,34 +151,46 @@ func (m *machine) step() {
 	case 1, 2, 3: // often enough, or soon there are only duplicates
 		m.forget(process, m.anyEvent())
 	case 4, 5, 6:
-		m.deliver(m.plan(process, m.anyEvent()))
+		m.deliver(m.plan(process, m.anyArrival()))
 	default:
 		m.deliver(m.concurrent()...)
 	}
 }
 
 func (m *machine) anyEvent() event {
-	return event{m.random.IntN(len(consumers)), m.random.IntN(len(m.ids))}
+	return event{consumer: m.random.IntN(len(consumers)), id: m.random.IntN(len(m.ids))}
 }
 
-func (m *machine) plan(process int, ev event) *delivery {
+// anyArrival returns a producer's message, or sometimes a handler's delayed copy.
+func (m *machine) anyArrival() arrival {
+	if len(m.retries) > 0 && m.random.IntN(4) == 0 {
+		return m.retries[m.random.IntN(len(m.retries))]
+	}
+
+	ev := m.anyEvent()
+
+	return arrival{ev, message.NewMessage(m.ids[ev.id], nil)}
+}
+
+func (m *machine) plan(process int, a arrival) *delivery {
 	m.attempts++
 
 	return &delivery{
-		event:   ev,
+		arrival: a,
 		process: process,
 		outcome: outcome(m.random.IntN(int(outcomes))),
 		attempt: fmt.Sprintf("attempt %d", m.attempts),
+		delay:   time.Duration(m.attempts) * time.Minute,
 	}
 }
 
 // concurrent returns several deliveries of one event, and perhaps of another, to be made at the same time.
 func (m *machine) concurrent() []*delivery {
-	events := []event{m.anyEvent(), m.anyEvent()}
+	arrivals := []arrival{m.anyArrival(), m.anyArrival()}
 
 	group := make([]*delivery, 2+m.random.IntN(3))
 	for i := range group {
-		group[i] = m.plan(m.random.IntN(len(m.processes)), events[m.random.IntN(4)/3])
+		group[i] = m.plan(m.random.IntN(len(m.processes)), arrivals[m.random.IntN(4)/3])
 	}
 
 	return group
@@ -220,5 +233,9 @@ func (m *machine) deliver(group ...*delivery) {
 
 	if err := m.model.delivered(group); err != nil {
 		m.t.Fatalf("%v: %v", group, err)
+	}
+
+	for _, d := range group {
+		m.retries = append(m.retries, d.retries()...)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/internal/core/refuse"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -65,7 +66,7 @@ func (m *model) deliveredCopies(ev event, copies []*delivery) error {
 			m.processed[ev] = d.made
 			m.effects[d.effect()]++
 
-			if d.outcome == writesLate || d.outcome == unlocks {
+			if d.outcome.writesTwice() {
 				m.effects[d.secondEffect()]++
 			}
 		}
@@ -101,24 +102,26 @@ func (d *delivery) check(stored []string) error {
 		return errors.New("committed more than once")
 	}
 
+	returned := running.UUIDs(d.returned)
+
 	// This delivery has committed the event, or it is a duplicate. The handler of a duplicate may have run, in an
 	// attempt that PostgreSQL has aborted.
 	if d.runs == 0 || d.outcome.leavesEffect() && (d.outcome != commitsItself || d.committed == 0) {
-		if d.err != nil || d.panicked != nil || !slices.Equal(d.returned, stored) {
-			return fmt.Errorf("no clean end, or outputs %q instead of %q", d.returned, stored)
+		if d.err != nil || d.panicked != nil || !slices.Equal(returned, stored) {
+			return fmt.Errorf("no clean end, or outputs %q instead of %q", returned, stored)
 		}
 
 		return nil
 	}
 
-	if len(d.returned) > 0 {
-		return fmt.Errorf("outputs %q", d.returned)
+	if len(returned) > 0 {
+		return fmt.Errorf("outputs %q", returned)
 	}
 
 	ok := false
 
 	switch d.outcome {
-	case fails, failsWithOutputs, failsAndWritesLate:
+	case fails, failsWithOutputs, failsAndWritesLate, failsAfterAStep:
 		ok = errors.Is(d.err, errHandler) && d.panicked == nil
 	case panics:
 		ok = d.panicked == any(errHandler)
