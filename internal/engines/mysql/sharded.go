@@ -111,6 +111,12 @@ func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) 
 	return runClaim(ctx, tx, routedClaim, routedArgs(tx, stamp(tx), key[:])...)
 }
 
+// Unclaim marks the event of a routed transaction as unprocessed if it has this stamp.
+func (Sharded) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
+	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE batch = ? AND "key" = ? AND shard_key = ?`,
+		routedArgs(tx, stamp, claimed[0][:])...)
+}
+
 // Owned returns the keys of messages that are leased with these tokens.
 func (e Sharded) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	if !isRouted(tx) {
