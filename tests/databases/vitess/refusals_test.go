@@ -136,6 +136,34 @@ func TestWriteToASecondShardLeavesNothing(t *testing.T) {
 	}
 }
 
+func TestReleasingALockAfterAWriteIsRefused(t *testing.T) {
+	t.Parallel()
+
+	handle := func(s *shardedService, work message.HandlerFunc) error {
+		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			var result int
+
+			lockErr := s.ib.DB().QueryRowContext(msg.Context(), "SELECT GET_LOCK(?, 10)", s.table).Scan(&result)
+			_, workErr := work(msg)
+			_ = s.ib.DB().QueryRowContext(msg.Context(), "SELECT RELEASE_LOCK(?)", s.table).Scan(&result) // as if deferred
+
+			return nil, errors.Join(lockErr, workErr)
+		})(order("e1", highCustomer))
+
+		return err
+	}
+
+	s := newService(t, shop, "integer")
+	require.ErrorNames(t, handle(s, s.chargeVia(viaDB)), `WithoutWarnings("early-unlock")`)
+	s.requireOnce(t, 0)
+
+	// The refused attempt must not have left its lock behind.
+	s.ib = s.newInbox(t, s.DB, byCustomer["integer"], inbox.WithoutWarnings("early-unlock"))
+	require.Eventually(t, "the lock is free", func() bool { return s.Int(t, "SELECT IS_FREE_LOCK(?)", s.table) == 1 })
+	require.OK(t, handle(s, s.chargeVia(viaDB)))
+	s.requireOnce(t, 1)
+}
+
 func TestSessionInMultiModeCannotWriteToASecondShard(t *testing.T) {
 	t.Parallel()
 
