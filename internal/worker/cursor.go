@@ -25,6 +25,9 @@ import (
 // For example, a fetch from the beginning finds nothing at 10.0 s. Until 10.1 s, fetches start at near, the first of
 // them at 9.9 s. The first fetch after 10.1 s starts at back, which is 9.0 s.
 //
+// No fetch skips a message that storeAll has stored in order (see splitFrom), however slow the store or the fetch was.
+// Otherwise the next message would overtake it.
+//
 // The caller calls next before each fetch, and advance after it.
 type cursor struct {
 	poll            time.Duration
@@ -67,15 +70,18 @@ func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
 func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
 
 // advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.
-func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took time.Duration, err error, now time.Time) {
+// unseen is the age of the oldest store that the fetch may have missed.
+func (c *cursor) advance(
+	from queue.Cursor, f queue.Fetched, limit int, took, unseen time.Duration, err error, now time.Time,
+) {
 	fromBeginning := from == queue.Cursor{}
 	coversBack := fromBeginning || from == c.back
 
 	if err == nil && f.Now != 0 { // Now is 0 if the engine needs no cursors
-		c.near = nextStart(f, limit, soonCommit)
+		c.near = nextStart(f, limit, max(soonCommit, unseen))
 
 		if coversBack {
-			c.back = nextStart(f, limit, lateCommit)
+			c.back = nextStart(f, limit, max(lateCommit, unseen))
 		}
 	}
 

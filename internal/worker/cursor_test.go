@@ -56,7 +56,7 @@ func TestCursorFetchesFromFurtherBackAndFromTheBeginningNowAndThenAndLessOftenWh
 		}
 
 		now = now.Add(fetch.took)
-		cursor.advance(from, queue.Fetched{Now: store.Time(now.UnixMicro())}, 1, fetch.took, fetch.err, now)
+		cursor.advance(from, queue.Fetched{Now: store.Time(now.UnixMicro())}, 1, fetch.took, 0, fetch.err, now)
 	}
 }
 
