@@ -27,6 +27,18 @@ func TestProgramsKeepNoMethodThatNobodyCalls(t *testing.T) {
 	require.Equal(t, "unused method is kept", strings.Contains(symbols, "NobodyCallsThis"), false)
 }
 
+// The linker keeps the subscribers' code, about half a megabyte, as soon as an *Inbox can reach an interface.
+func TestAProgramWithoutASubscriberLacksItsCode(t *testing.T) {
+	t.Parallel()
+
+	program := filepath.Join(t.TempDir(), "after")
+	run(t, "go", "build", "-race=false", "-ldflags=-w", "-o", program, "./after")
+
+	symbols := run(t, "go", "tool", "nm", program)
+	require.Equal(t, "the program has the workers' package", strings.Contains(symbols, "internal/worker."), true)
+	require.Equal(t, "the program can subscribe", strings.Contains(symbols, "worker.(*subscriber).Subscribe"), false)
+}
+
 // The README says "about 5 MB". If this test fails, measure again as docs/performance.md says.
 func TestTheLibraryAddsAboutFiveMegabytes(t *testing.T) {
 	t.Parallel()
