@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270105075843-1cca6cc33ab3
+	github.com/watermill-inbox/inbox v0.0.0-20270105092355-d4b793a9837f
 	modernc.org/sqlite v1.64.0
 )
 
