@@ -48,3 +48,15 @@ func TestNoMessageOvertakesAMessageThatWasSlowToStore(t *testing.T) {
 		p.requireDispatched(t, "e3", "e4")
 	})
 }
+
+// A broker delivers many messages at once if it has many partitions.
+func TestABurstKeepsItsOrder(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "with one call at a time", func(t *testing.T, db *testdb.DB) {
+		p, ids := start(t, db.New(t), inbox.WithConcurrency(1)), numbered("e", 300)
+
+		p.broker.send(t, orders, deliveries(ids...)...)
+		p.requireDispatched(t, ids...)
+	})
+}
