@@ -113,7 +113,7 @@ func (s *subscription) fetch(
 ) (deliveries []*delivery, err error) {
 	from := cursor.next(time.Now())
 	stores := b.stores.Load()
-	visibleUntil := s.receiver.storedUntil()
+	storedUntil := s.receiver.storedUntil()
 
 	var (
 		fetched queue.Fetched
@@ -149,7 +149,7 @@ func (s *subscription) fetch(
 
 	s.slots.give(n - len(fetched.Messages))
 	s.backlogs.wakeBehind(b) // the other shards may be waiting for these slots
-	cursor.advance(from, fetched, n, time.Since(start), time.Since(visibleUntil), err, time.Now())
+	cursor.advance(from, fetched, n, time.Since(start), time.Since(storedUntil), err, time.Now())
 
 	moreMayBeDue := err != nil || len(fetched.Messages) == n
 	if moreMayBeDue {
