@@ -139,12 +139,13 @@ func TestWriteToASecondShardLeavesNothing(t *testing.T) {
 func TestReleasingALockAfterAWriteIsRefused(t *testing.T) {
 	t.Parallel()
 
-	handle := func(s *shardedService, work message.HandlerFunc) error {
+	s := newService(t, shop, "integer")
+	handle := func() error {
 		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			var result int
 
 			lockErr := s.ib.DB().QueryRowContext(msg.Context(), "SELECT GET_LOCK(?, 10)", s.table).Scan(&result)
-			_, workErr := work(msg)
+			_, workErr := s.chargeVia(viaDB)(msg)
 			_ = s.ib.DB().QueryRowContext(msg.Context(), "SELECT RELEASE_LOCK(?)", s.table).Scan(&result) // as if deferred
 
 			return nil, errors.Join(lockErr, workErr)
@@ -153,14 +154,13 @@ func TestReleasingALockAfterAWriteIsRefused(t *testing.T) {
 		return err
 	}
 
-	s := newService(t, shop, "integer")
-	require.ErrorNames(t, handle(s, s.chargeVia(viaDB)), `WithoutWarnings("early-unlock")`)
+	require.ErrorNames(t, handle(), `WithoutWarnings("early-unlock")`)
 	s.requireOnce(t, 0)
 
 	// The refused attempt must not have left its lock behind.
 	s.ib = s.newInbox(t, s.DB, byCustomer["integer"], inbox.WithoutWarnings("early-unlock"))
 	require.Eventually(t, "the lock is free", func() bool { return s.Int(t, "SELECT IS_FREE_LOCK(?)", s.table) == 1 })
-	require.OK(t, handle(s, s.chargeVia(viaDB)))
+	require.OK(t, handle())
 	s.requireOnce(t, 1)
 }
 
