@@ -29,6 +29,8 @@ type poolRows struct {
 	fields []pgconn.FieldDescription
 	types  *pgtype.Map // the connection's type map, which is not safe for concurrent use
 
+	isInBatch bool // the command tag describes only one of the statements that the scope is running
+
 	// Guarded by the cursor, because another goroutine may buffer the rows.
 	source   pgx.Rows   // nil once it is read to the end or closed
 	buffered [][][]byte // unread rows, each with the raw values of its columns
@@ -233,6 +235,10 @@ func (r *poolRows) closeSource() error {
 	source.Close()
 	r.tag = source.CommandTag()
 	r.source = nil
+
+	if !r.isInBatch {
+		r.scope.NoteAffected(r.tag.RowsAffected())
+	}
 
 	return source.Err()
 }

@@ -70,20 +70,23 @@ func (sc *Scope) keepLocks(ctx context.Context, query *sqltext.Statement, args [
 // noteLocks is called after a successful statement. A held lock is counted in store.Tx.Leftovers, which keeps the
 // connection from being reused, because the inbox may refuse the statement that releases the lock.
 func (st statement) noteLocks() {
-	s := st.scope.session
+	s, query := st.scope.session, st.query
+	if query == nil {
+		return
+	}
 
 	switch last := len(s.locks.held) - 1; {
-	case st.effects.ReleasesLock && last >= 0:
+	case query.ReleasesLock && last >= 0:
 		s.locks.held = s.locks.held[:last]
 		s.tx.Leftovers.Add(-1)
-	case st.effects.TakesLock:
+	case query.TakesLock:
 		s.locks.held = append(s.locks.held, s.locks.writes)
 		s.tx.Leftovers.Add(1)
-	case st.mayWrite && !st.effects.ReleasesLock:
+	case !query.PlainRead && !query.ReleasesLock:
 		s.locks.writes++
 	}
 
-	if st.writesRows {
+	if query.WritesRows {
 		s.locks.writes++
 		s.locks.certainWrite = s.locks.writes
 	}
@@ -92,7 +95,7 @@ func (st statement) noteLocks() {
 // noteFailedLock is called after a failed statement. The server may have granted the statement's lock before the
 // failure, for example just as a batch's lock timeout expired. Only closing the connection releases that lock.
 func (st statement) noteFailedLock() {
-	if st.effects.TakesLock {
+	if st.query != nil && st.query.TakesLock {
 		st.scope.session.tx.Leftovers.Add(1)
 	}
 }

@@ -43,6 +43,7 @@ func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	defer s.mu.Unlock()
 
 	s.wrote.Store(false)
+	s.keepsWrites.Store(false)
 	s.used.Store(false)
 	s.beginReads(h)
 
