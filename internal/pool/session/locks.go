@@ -46,11 +46,10 @@ func (sc *Scope) keepLocks(ctx context.Context, query *sqltext.Statement, args [
 		return nil
 	}
 
-	innermost := s.innermost()
 	kept, err := keeper.KeepLocks(ctx, s.tx, store.LockRelease{
 		Statement:   query.Text,
 		Args:        args,
-		MayBeUndone: innermost != nil && (innermost.writesBefore > since || s.IsExposed()),
+		MayBeUndone: s.mayKeepLockedWrites(s.innermost()),
 	})
 
 	switch {
@@ -65,6 +64,16 @@ func (sc *Scope) keepLocks(ctx context.Context, query *sqltext.Statement, args [
 	}
 
 	return nil
+}
+
+// mayKeepLockedWrites reports whether the rollback of sp, which may be nil, may keep a write that was made under the held
+// locks. A savepoint that began before all of them undoes every such write, even a write on the sql.Tx itself.
+func (s *Session) mayKeepLockedWrites(sp *savepoint) bool {
+	if sp == nil || sp.precedesLocks && len(s.locks.held) > 0 {
+		return false
+	}
+
+	return sp.writesBefore > s.locks.oldest() || s.IsExposed()
 }
 
 // noteLocks is called after a successful statement. A held lock is counted in store.Tx.Leftovers, which keeps the
