@@ -1,6 +1,7 @@
 package msgstate
 
 import (
+	"reflect"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
@@ -30,7 +31,12 @@ func (d Delay) IsRenewedIn(copied *message.Message) bool {
 		return until != ""
 	}
 
-	// The text has whole seconds, so a short new delay can end in the same second as the old delay.
+	// The text has whole seconds, so a short new delay can have exactly the metadata of the old delay. The only trace is
+	// that the delay component has formatted the text again, whereas an unchanged copy shares its bytes.
+	if reflect.ValueOf(until).Pointer() == reflect.ValueOf(d.until).Pointer() {
+		return false
+	}
+
 	end, endErr := time.Parse(time.RFC3339, until)
 	length, lengthErr := time.ParseDuration(copied.Metadata[delay.DelayedForKey])
 
