@@ -55,7 +55,7 @@ func (ib *Inbox) Plugin(r *message.Router) error {
 	}
 
 	ib.routers.Add(r)
-	r.AddMiddleware(chain.Innermost)
+	chain.AddInnermost(r)
 
 	return nil
 }

@@ -1,5 +1,5 @@
 // Package inspect reads the settings that Watermill's router and clients keep in unexported fields, because they have
-// no API for them. It changes nothing.
+// no API for them. It writes none of these fields.
 //
 // Every answer is a fact or "no": a field that another version lacks, or a client inside an unknown wrapper, yields
 // nothing. tests/watermill/start fails if a supported version has renamed a field.

@@ -2,8 +2,10 @@ package inspect
 
 import (
 	"reflect"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
@@ -25,8 +27,59 @@ func OnStart(r *message.Router, check func([]Handler) error) error {
 	// clients yet. The router holds the lock of its handlers meanwhile, which also guards w.
 	r.AddPublisherDecorators(func(pub message.Publisher) (message.Publisher, error) { return pub, w.checkNew() })
 
+	// A plugin runs without that lock, and another goroutine may be adding a handler.
+	if lock := lockOf(w.router, "handlersLock"); lock != nil {
+		lock.Lock()
+		defer lock.Unlock()
+	}
+
 	return w.checkNew()
 }
+
+// lockOf returns a lock of a router, or nil if the router has no such field.
+func lockOf(router reflect.Value, name string) *sync.RWMutex {
+	return valueOf[*sync.RWMutex](rawField(router, name))
+}
+
+// AddMiddleware is Router.AddMiddleware for a router whose handlers may be starting, or getting middlewares of their own.
+// Watermill takes the lock of its list for those steps, but not in that method.
+func AddMiddleware(r *message.Router, m message.HandlerMiddleware) {
+	if lock := lockOf(reflect.ValueOf(r), "middlewaresLock"); lock != nil && !addsUnderLock() {
+		lock.Lock()
+		defer lock.Unlock()
+	}
+
+	r.AddMiddleware(m)
+}
+
+// addsUnderLock reports whether the linked version's Router.AddMiddleware takes that lock by itself. It calls the method
+// of a scratch router while it holds the lock for reading. The call then either returns, or waits and so keeps further
+// readers out.
+var addsUnderLock = sync.OnceValue(func() bool {
+	scratch := message.NewDefaultRouter(nil)
+	lock := lockOf(reflect.ValueOf(scratch), "middlewaresLock")
+
+	lock.RLock()
+	defer lock.RUnlock()
+
+	var hasReturned atomic.Bool
+
+	go func() {
+		scratch.AddMiddleware()
+		hasReturned.Store(true)
+	}()
+
+	for !hasReturned.Load() {
+		if !lock.TryRLock() {
+			return true
+		}
+
+		lock.RUnlock()
+		runtime.Gosched()
+	}
+
+	return false
+})
 
 type watcher struct {
 	router reflect.Value
@@ -98,7 +151,7 @@ type middleware struct {
 }
 
 func middlewaresOf(router reflect.Value) (found []middleware) {
-	lock := valueOf[*sync.RWMutex](rawField(router, "middlewaresLock"))
+	lock := lockOf(router, "middlewaresLock")
 	if lock == nil {
 		return nil
 	}

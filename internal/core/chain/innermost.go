@@ -3,28 +3,58 @@ package chain
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
-// Innermost is the middleware that inbox.Plugin adds behind all others, so it sees each call of a handler. A router
-// with the plugins of several inboxes has it several times.
-func Innermost(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		if o, isInTransaction := msg.Context().Value(observerKey{}).(*observer); isInTransaction {
-			return o.callUnlessFailed(h, msg)
-		}
+// AddInnermost keeps [Innermost] behind all other middlewares of a router's handlers. A handler that is added to the
+// running router gets its own middlewares last, so Innermost is then added once more. Only a plugin may call AddInnermost.
+func AddInnermost(r *message.Router) {
+	inspect.AddMiddleware(r, Innermost)
 
-		// A handler of inbox.AddHandler has its transaction further inside.
-		if a := attempt.From(msg.Context()).Attempt; a != nil && a.IsDispatched() && !a.State().Wrapped && a.Original(msg) == msg {
-			return callStored(h, msg, a)
-		}
-
-		return h(msg)
+	name := inspect.FunctionName(Innermost)
+	lacksIt := func(h inspect.Handler) bool {
+		return len(h.Middlewares) > 0 && h.Middlewares[len(h.Middlewares)-1] != name
 	}
+
+	_ = inspect.OnStart(r, func(handlers []inspect.Handler) error { // which never fails
+		if slices.ContainsFunc(handlers, lacksIt) {
+			inspect.AddMiddleware(r, Innermost)
+		}
+
+		return nil
+	})
+}
+
+// Innermost is the middleware that sees each call of a handler. A router may have it many times, so it does not wrap
+// itself.
+func Innermost(h message.HandlerFunc) message.HandlerFunc {
+	wrapped := innermost{h}.call
+	if inspect.FunctionName(h) == inspect.FunctionName(wrapped) {
+		return h
+	}
+
+	return wrapped
+}
+
+type innermost struct{ handler message.HandlerFunc }
+
+func (i innermost) call(msg *message.Message) ([]*message.Message, error) {
+	if o, isInTransaction := msg.Context().Value(observerKey{}).(*observer); isInTransaction {
+		return o.callUnlessFailed(i.handler, msg)
+	}
+
+	// A handler of inbox.AddHandler has its transaction further inside.
+	if a := attempt.From(msg.Context()).Attempt; a != nil && a.IsDispatched() && !a.State().Wrapped && a.Original(msg) == msg {
+		return callStored(i.handler, msg, a)
+	}
+
+	return i.handler(msg)
 }
 
 type observerKey struct{}
@@ -41,11 +71,9 @@ type failedCall struct {
 // undone, it gets that call's error again, and the whole attempt fails instead of committing the work twice. A
 // middleware that goes on after a success or with another payload repeats nothing: it handles the message's parts.
 func (o *observer) callUnlessFailed(h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
-	isAnotherMessage := msg != o.msg // a part of the message, or a message that an in-memory Pub/Sub has passed on
-	if isAnotherMessage || o.isInCall.Swap(true) {
+	if msg != o.msg { // a part of the message, or a message that an in-memory Pub/Sub has passed on
 		return h(msg)
 	}
-	defer o.isInCall.Store(false)
 
 	if failure := o.failure.Load(); failure != nil && bytes.Equal(failure.payload, msg.Payload) {
 		o.abort(failure.err)
