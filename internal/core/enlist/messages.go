@@ -25,8 +25,7 @@ type Messages struct {
 }
 
 // Route implements [publish.Host].Route. It returns the member whose transaction keeps msg, or nil if msg is to be
-// published at once. It refuses a message that has lost its handler's context, and warns of another message that was
-// probably meant for a transaction.
+// published at once. It warns of a message that was probably meant for a transaction.
 func (m *Messages) Route(msg *message.Message, chained bool) (publish.Keeper, error) {
 	innermost := m.AutoJoin.positionOf(msg.Context(), func(db *store.DB) bool { return db == m.DB })
 
@@ -47,7 +46,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) (publish.Keeper, er
 	case own != nil:
 		m.warnOfPublishingWithoutTx(msg, own.Attempt)
 	case innermost.Attempt == nil:
-		return nil, m.checkWithoutContext(msg)
+		return m.routeWithoutContext(msg)
 	case innermost.Member() != nil && !chained:
 		m.Advice.Warn(advice.PublishInOtherInbox, innermost.Attempt.Event.Consumer)
 	}
@@ -55,20 +54,45 @@ func (m *Messages) Route(msg *message.Message, chained bool) (publish.Keeper, er
 	return nil, nil
 }
 
-// checkWithoutContext returns an error if a handler of this inbox has published without passing on its context. Requests
-// and error replies only cause a warning, because they would go out at once with the context too.
-func (m *Messages) checkWithoutContext(msg *message.Message) error {
-	h := bypass.Find(m.DB.Pool.DB)
+// routeWithoutContext routes a message that has no handler's context. If a handler of this inbox is publishing on its own
+// goroutine, the first matching row counts:
+//
+//	the message                                                     its route
+//	is a request or an error reply, or comes from inbox.Once        at once, as it would go with the context
+//	belongs to a program that has waived publish-without-context    at once
+//	belongs to a program that has waived write-without-context      is refused: a retry may find its rows, and not publish
+//	follows a write or a kept message, or the attempt cannot commit  joins the transaction
+//	is a copy of the handled event                                  is refused: its consumer would skip it
+//	is any other                                                    at once: the handler may keep its state elsewhere
+func (m *Messages) routeWithoutContext(msg *message.Message) (publish.Keeper, error) {
+	caller := bypass.FindCallerOn(m.DB.Pool.DB)
+	position := process.PositionOf(caller)
 
-	if h != nil && h.DB == m.DB && !publish.IsErrorReply(msg) && !publish.IsRequest(msg) {
-		if err := h.RefuseWithoutContext(advice.PublishWithoutContext, "the message"); err != nil {
-			return err
+	isHandlers := position != nil && caller.DB == m.DB && !caller.IsApart()
+	if !isHandlers || publish.IsErrorReply(msg) || publish.IsRequest(msg) || m.Advice.Waives(advice.PublishWithoutContext) {
+		caller.WarnOfCallSite(advice.PublishWithoutContext.Warning)
+
+		return nil, nil
+	}
+
+	member := process.MemberAt(position)
+	hasWritesOutside := m.Advice.Waives(advice.WriteWithoutContext)
+
+	switch {
+	case !hasWritesOutside && (member.HasWork() || caller.Session.IsDoomed()):
+		member.NoteJoined(caller.Path)
+
+		return m.routeInTx(msg, position, process.UseMemberAt(position)), nil
+	case hasWritesOutside, m.IsCopy(member.Call.Context, msg, member.Call.Event.Event):
+		if err := caller.RefuseWithoutContext(advice.PublishWithoutContext, "the message"); err != nil {
+			return nil, err
 		}
 	}
 
-	h.WarnOfCallSite(advice.PublishWithoutContext.Warning)
+	caller.Session.GuardStatements() // a repetition that only adds the guards would send the message twice
+	caller.WarnOfCallSite(advice.PublishWithoutContext.Warning)
 
-	return nil
+	return nil, nil
 }
 
 func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *process.Member) publish.Keeper {

@@ -76,7 +76,7 @@ func (m *Member) Checkpoint(level int) (restore func() error, err error) {
 
 		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
 		m.onceNames = onceNames
-		m.kept.truncate(published)
+		m.truncateKept(published)
 
 		return nil
 	}, nil

@@ -166,6 +166,24 @@ func (s *Session) NeedsGuards() bool { return errors.Is(s.knownFailure(), errIgn
 // statement that the server has rejected does not count.
 func (s *Session) HasFailed() bool { return s.reported.Load() != nil || s.knownFailure() != nil }
 
+// IsDoomed reports whether the transaction can no longer be committed, if its handler goes on. The caller may be inside
+// a statement, so IsDoomed does not wait for the lock: a session that runs a statement has not failed before it.
+func (s *Session) IsDoomed() bool {
+	if !s.mu.TryLock() {
+		return false
+	}
+	defer s.mu.Unlock()
+
+	return s.check() != nil
+}
+
+// GuardStatements gives each further statement a savepoint, if its failure would otherwise abort the transaction.
+func (s *Session) GuardStatements() {
+	if _, canAbort := s.dialect.(aborter); canAbort {
+		s.guardsAll.Store(true)
+	}
+}
+
 // knownFailure returns the failure so far. Unlike Check, it looks for no new failure.
 func (s *Session) knownFailure() error {
 	s.mu.Lock()
