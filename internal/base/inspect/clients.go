@@ -1,14 +1,14 @@
 package inspect
 
 import (
-	"io"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-)
 
-const watermill = "github.com/ThreeDotsLabs/watermill"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
+)
 
 // SkipsConfirmations reports whether pub is watermill-amqp's publisher without Publish.ConfirmDelivery.
 func SkipsConfirmations(pub message.Publisher) bool {
@@ -32,7 +32,7 @@ func AcksWholeBatches(sub message.Subscriber) bool {
 // AcksByItself reports whether sub is watermill-nats's subscriber on JetStream, and lets nats.go ack each message when
 // the subscriber stops waiting for it.
 func AcksByItself(sub message.Subscriber) bool {
-	options, known := jetStreamOptionsOf(sub)
+	options, known := jetStreamOptionsOf(client(sub, "-nats"))
 
 	return known && !options.isManual && !options.isOrdered && options.ackPolicy != ackNone
 }
@@ -46,9 +46,50 @@ func Redelivers(sub message.Subscriber) bool {
 
 // LimitsDeliveries reports whether sub is watermill-nats's subscriber with MaxDeliver.
 func LimitsDeliveries(sub message.Subscriber) bool {
-	options, known := jetStreamOptionsOf(sub)
+	options, known := jetStreamOptionsOf(innermost[subscribing](sub))
 
 	return known && options.maxDeliver > 0
+}
+
+// Forgets returns from when on sub would not deliver an unacked message again. It looks through a service's own
+// wrappers, because a wrapper has no other copy either.
+func Forgets(sub message.Subscriber) msgstate.Forgetting {
+	v := innermost[subscribing](sub)
+	config := field(v, "config")
+
+	switch {
+	case belongsTo(v, "/pubsub/gochannel") && v.Type().Name() == "GoChannel":
+		return msgstate.InProcess
+	case belongsTo(v, "/pubsub/gochannel"), // a FanOut has already acked the message to its broker
+		belongsTo(v, "-amqp") && isTrue(field(config, "Consume", "NoRequeueOnNack")),
+		belongsTo(v, "-nats") && isTrue(field(config, "JetStream", "Disabled")):
+		return msgstate.AtOnce
+	case belongsTo(v, "-amqp") && isTrue(field(config, "Queue", "Exclusive")),
+		belongsTo(v, "-redisstream") && hasNoGroup(config) && field(config, "FanOutOldestId").String() == "$":
+		return msgstate.AtStop
+	case belongsTo(v, "-amqp") && isTrue(field(config, "Queue", "AutoDelete")),
+		belongsTo(v, "-kafka") && hasNoGroup(config) && !beginsAtOldest(config),
+		belongsTo(v, "-nats") && natsMaySkip(v),
+		belongsTo(v, "-http"): // its caller may not try again
+		return msgstate.Perhaps
+	default:
+		return msgstate.Never
+	}
+}
+
+func hasNoGroup(config reflect.Value) bool {
+	group := field(config, "ConsumerGroup")
+
+	return group.Kind() == reflect.String && group.String() == ""
+}
+
+// natsMaySkip reports whether a JetStream consumer wants no acks, or begins at the newest messages after a restart. A
+// durable name does not prevent the latter, because a shutdown deletes a consumer that nats.go has created.
+func natsMaySkip(sub reflect.Value) bool {
+	options, known := jetStreamOptionsOf(sub)
+	beginsAtNewest := slices.Contains([]int64{deliverLast, deliverNew, deliverLastPerSubject}, options.deliverPolicy)
+
+	return known && (options.ackPolicy == ackNone || beginsAtNewest && !options.isBound)
 }
 
 // amqpRedelivers requires a queue that outlives its consumer.
@@ -62,18 +103,23 @@ func amqpRedelivers(sub message.Subscriber) bool {
 // kafkaRedelivers requires a group that begins at the oldest record. Any other group skips a partition's records at a
 // restart, as long as it has committed no offset there.
 func kafkaRedelivers(sub message.Subscriber) bool {
+	config := field(client(sub, "-kafka"), "config")
+
+	return hasText(field(config, "ConsumerGroup")) && beginsAtOldest(config)
+}
+
+func beginsAtOldest(kafkaConfig reflect.Value) bool {
 	const offsetOldest = -2 // sarama.OffsetOldest
 
-	config := field(client(sub, "-kafka"), "config")
-	initial := field(config, "OverwriteSaramaConfig", "Consumer", "Offsets", "Initial")
+	initial := field(kafkaConfig, "OverwriteSaramaConfig", "Consumer", "Offsets", "Initial")
 
-	return hasText(field(config, "ConsumerGroup")) && initial.CanInt() && initial.Int() == offsetOldest
+	return initial.CanInt() && initial.Int() == offsetOldest
 }
 
 // natsRedelivers requires an ack for each message, and no limit that the ack deadlines could use up. The consumer must
 // begin at the oldest message, because a shutdown deletes a consumer that nats.go has created.
 func natsRedelivers(sub message.Subscriber) bool {
-	options, known := jetStreamOptionsOf(sub)
+	options, known := jetStreamOptionsOf(client(sub, "-nats"))
 	acksEach := options.isManual && !options.isOrdered && options.ackPolicy != ackNone && options.ackPolicy != ackAll
 
 	return known && acksEach && options.maxDeliver <= 0 && options.deliverPolicy == deliverAll
@@ -90,108 +136,5 @@ func sqlRedelivers(sub message.Subscriber) bool {
 }
 
 func isFalse(v reflect.Value) bool { return v.Kind() == reflect.Bool && !v.Bool() }
+func isTrue(v reflect.Value) bool  { return v.Kind() == reflect.Bool && v.Bool() }
 func hasText(v reflect.Value) bool { return v.Kind() == reflect.String && v.String() != "" }
-
-// The policies of nats.go.
-const (
-	ackNone    = 0
-	ackAll     = 1
-	ackNotSet  = 99
-	deliverAll = 0
-)
-
-// jetStreamOptions are the settings that result from a subscriber's SubscribeOptions.
-type jetStreamOptions struct {
-	isManual, isOrdered                  bool
-	ackPolicy, deliverPolicy, maxDeliver int64
-}
-
-// jetStreamOptionsOf returns the options of watermill-nats's subscriber on JetStream.
-func jetStreamOptionsOf(sub message.Subscriber) (_ jetStreamOptions, known bool) {
-	// Only a JetStream connection has cfg. Core NATS and the package jetstream have no such options.
-	options := exported(field(client(sub, "-nats"), "conn", "cfg", "SubscribeOptions"))
-	if options.Kind() != reflect.Slice {
-		return jetStreamOptions{}, false
-	}
-
-	functions, known := natsFunctions(options)
-	if !known || len(functions) == 0 {
-		return jetStreamOptions{ackPolicy: ackNotSet}, known
-	}
-
-	return applyNATSFunctions(functions)
-}
-
-// natsFunctions returns the SubOpts that are functions. The others are values such as AckWait, which do not decide who
-// acks. known is false if an option has a foreign type, which may wrap ManualAck.
-func natsFunctions(options reflect.Value) (functions []reflect.Value, known bool) {
-	for _, option := range options.Seq2() {
-		switch option = field(option); {
-		case !option.IsValid(): // nats.go skips nil
-		case option.Type().PkgPath() != "github.com/nats-io/nats.go":
-			return nil, false
-		case option.Kind() == reflect.Func:
-			functions = append(functions, option)
-		}
-	}
-
-	return functions, true
-}
-
-// applyNATSFunctions applies the functions to a blank set of options, as nats.go does. Their names would not do, because
-// inlining changes the name of a closure.
-func applyNATSFunctions(functions []reflect.Value) (_ jetStreamOptions, known bool) {
-	// In an unknown version, any step may panic. The options are then unknown.
-	defer func() { _ = recover() }()
-
-	set := reflect.New(functions[0].Type().In(0).Elem())
-	config := exported(rawField(set, "cfg"))
-	config.Set(reflect.New(config.Type().Elem()))
-
-	policy := field(config, "AckPolicy")
-	policy.SetInt(ackNotSet)
-
-	for _, function := range functions {
-		function.Call([]reflect.Value{set})
-	}
-
-	return jetStreamOptions{
-		isManual:      field(set, "mack").Bool(),
-		isOrdered:     field(set, "ordered").Bool(),
-		ackPolicy:     policy.Int(),
-		deliverPolicy: field(config, "DeliverPolicy").Int(),
-		maxDeliver:    field(config, "MaxDeliver").Int(),
-	}, true
-}
-
-// client returns the struct of c if c comes from one of Watermill's modules, such as "-sql". It looks only through the
-// decorators of Watermill itself, because another wrapper may change when messages are acked or sent.
-func client(c io.Closer, module string) reflect.Value {
-	v := field(reflect.ValueOf(c))
-
-	for belongsTo(v, "/message") || belongsTo(v, "/components/") {
-		v = decorated(v)
-	}
-
-	if !belongsTo(v, module) {
-		return reflect.Value{}
-	}
-
-	return v
-}
-
-// decorated returns the subscriber or the publisher in a decorator.
-func decorated(decorator reflect.Value) reflect.Value {
-	for i := range decorator.NumField() {
-		switch inner := decorator.Field(i); inner.Type() {
-		case reflect.TypeFor[message.Subscriber](), reflect.TypeFor[message.Publisher]():
-			return field(inner)
-		}
-	}
-
-	return reflect.Value{}
-}
-
-func belongsTo(v reflect.Value, path string) bool {
-	return v.Kind() == reflect.Struct && strings.HasPrefix(v.Type().PkgPath(), watermill+path)
-}

@@ -38,14 +38,15 @@ type receivedKey struct{}
 // MarkReceived saves the message's current context under [OutermostKey]. For [SubscriptionOf], it also saves the context
 // with which a router has subscribed.
 func MarkReceived(subscription context.Context, msg *message.Message) {
-	msg.SetContext(&received{Context: msg.Context(), subscription: subscription})
+	msg.SetContext(&received{Context: msg.Context(), subscription: subscription, answer: AnswerOf(msg)})
 }
 
-// received has both values, so that a message needs only one allocation.
+// received has all these values, so that a message needs only one allocation.
 type received struct {
 	context.Context
 
 	subscription context.Context
+	answer       Answer // identifies the message
 }
 
 func (r *received) Value(key any) any {
@@ -70,6 +71,14 @@ func AsReceived(ctx context.Context) (original context.Context, ok bool) {
 	return nil, false
 }
 
+// IsReceived reports whether msg is the very message that the plugin has marked with ctx, and not a middleware's copy or
+// a part of it. Only the nack of that message reaches the subscriber.
+func IsReceived(ctx context.Context, msg *message.Message) bool {
+	r, ok := ctx.Value(receivedKey{}).(*received)
+
+	return ok && r.answer == AnswerOf(msg)
+}
+
 // SubscriptionOf returns the context that ends when a message's handler is stopped. Without the plugin, it returns ctx.
 func SubscriptionOf(ctx context.Context) context.Context {
 	if r, ok := ctx.Value(receivedKey{}).(*received); ok {
@@ -77,26 +86,6 @@ func SubscriptionOf(ctx context.Context) context.Context {
 	}
 
 	return ctx
-}
-
-// Subscriber is what the plugin has read from a subscriber's settings. A false field may also mean that it is unknown.
-type Subscriber struct {
-	Redelivers       bool // a cancelled message comes again
-	LimitsDeliveries bool // each ack deadline uses up one of a message's deliveries
-}
-
-type subscriberKey struct{}
-
-// WithSubscriber adds s to the context of a subscription.
-func WithSubscriber(subscription context.Context, s Subscriber) context.Context {
-	return context.WithValue(subscription, subscriberKey{}, s)
-}
-
-// SubscriberOf returns the subscriber of a message's subscription, or the zero value.
-func SubscriberOf(ctx context.Context) Subscriber {
-	s, _ := SubscriptionOf(ctx).Value(subscriberKey{}).(Subscriber)
-
-	return s
 }
 
 // IsStopping reports whether a message's context has ended in a shutdown, and not at a deadline or in a rebalance.

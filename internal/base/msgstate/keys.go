@@ -28,9 +28,6 @@ func (p *keyProbe) Value(key any) any {
 	return nil
 }
 
-// GoChannelName is the name that a router gives to Watermill's GoChannel, as a publisher and as a subscriber.
-const GoChannelName = "gochannel.GoChannel"
-
 // IsInMemory reports whether the message with this context comes from a GoChannel, or from a FanOut, which has already
 // acked it to its broker. Neither delivers a nacked message again after a shutdown.
 func IsInMemory(ctx context.Context) bool {

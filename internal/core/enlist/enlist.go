@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/pool/join"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -49,6 +50,19 @@ func (r *Statements) Route(ctx context.Context) (join.Route, error) {
 // Owns implements [join.Inbox].
 func (r *Statements) Owns(db *store.DB) bool {
 	return db.Pool.DB == r.Pool && db.Tables == r.Tables
+}
+
+// Adopt implements [join.Inbox].
+func (r *Statements) Adopt(h *bypass.Handler) (route join.Route, ok bool) {
+	p := process.PositionOf(bypass.Caller{Handler: h})
+	if p == nil {
+		return route, false
+	}
+
+	route = r.routeInTx(p, p, process.UseMemberAt(p))
+	route.AutoJoined = true
+
+	return route, true
 }
 
 // routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.

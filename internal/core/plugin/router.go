@@ -45,6 +45,7 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
 		r.subscribers[h.Name] = msgstate.Subscriber{
 			Redelivers:       inspect.Redelivers(h.Subscriber),
 			LimitsDeliveries: inspect.LimitsDeliveries(h.Subscriber),
+			Forgets:          inspect.Forgets(h.Subscriber),
 		}
 	}
 

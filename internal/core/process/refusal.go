@@ -13,9 +13,15 @@ import (
 // This file applies package refuse to a handler's calls.
 
 // Refuse fails the running handler's attempt, and returns the error for the handler. It returns nil if the program has
-// waived the refusal, or if the handler has returned.
+// waived the refusal, if the handler has returned, or if the refusal would lose the event.
 func (m *Member) Refuse(mistake advice.Mistake) error {
 	if !m.Open() {
+		return nil
+	}
+
+	if m.Call.mayNotReturn() && refuse.Tolerate(m.transaction.p.Advice, mistake, m.Call.Event.Event) {
+		m.transaction.Session.GuardStatements() // a repetition that only adds the guards would do this work twice
+
 		return nil
 	}
 
@@ -38,6 +44,21 @@ func (t *Transaction) Refuse(mistake advice.Mistake) error {
 	}
 
 	return m.Refuse(mistake)
+}
+
+// MayNotReturn implements [bypass.Event].
+func (t *Transaction) MayNotReturn() bool {
+	m := t.running.Load()
+
+	return m != nil && m.Open() && m.Call.mayNotReturn()
+}
+
+// mayNotReturn reports whether the subscriber would drop a refused event, at its nack or at the restart that brings the
+// fix. A GoChannel does not count, because it stands in for the broker in a service's tests.
+func (c *Call) mayNotReturn() bool {
+	forgets := msgstate.ForgettingOf(c.Context)
+
+	return forgets != msgstate.Never && forgets != msgstate.InProcess && !c.IsDispatched()
 }
 
 // IsRefused reports whether the inbox has refused something in the handler's call.

@@ -1,6 +1,7 @@
 package refuse
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,14 +21,31 @@ func InAttempt(log *advice.Log, m advice.Mistake, ev identity.Event) *Error {
 
 	refusal := &Error{rule: m.Rule, what: "inbox: " + m.What}
 
-	fields := ev.LogFields()
-	if m.Site != "" {
-		fields = fields.Add(watermill.LogFields{"call_site": m.Site})
-	}
-
-	log.WarnIn(ev.Consumer+" refused at "+m.Site, m.Rule.Warning, refusal, fields)
+	log.WarnIn(ev.Consumer+" refused at "+m.Site, m.Rule.Warning, refusal, fieldsOf(m, ev))
 
 	return refusal
+}
+
+var errTolerated = errors.New("the inbox has not refused this, because the subscriber would not deliver the event again")
+
+// Tolerate is for an event that a refusal would lose. It logs the mistake, and reports whether the handler may go on, as
+// it would without the inbox. Only a statement that could run as another tenant is worse than that loss.
+func Tolerate(log *advice.Log, m advice.Mistake, ev identity.Event) bool {
+	if m.Rule == advice.SkippedPoolHook || log.Waives(m.Rule) {
+		return false
+	}
+
+	log.WarnIn(cmp.Or(m.Site, ev.Consumer), m.Rule.Warning, errTolerated, fieldsOf(m, ev))
+
+	return true
+}
+
+func fieldsOf(m advice.Mistake, ev identity.Event) watermill.LogFields {
+	if m.Site == "" {
+		return ev.LogFields()
+	}
+
+	return ev.LogFields().Add(watermill.LogFields{"call_site": m.Site})
 }
 
 // Overrule returns the error of a handler's call in which the inbox has refused something. returned is the handler's

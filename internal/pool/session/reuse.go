@@ -44,6 +44,7 @@ func (s *Session) BeginCall(h Handler, mayOmit bool) {
 
 	s.wrote.Store(false)
 	s.keepsWrites.Store(false)
+	s.locked.Store(false)
 	s.used.Store(false)
 	s.beginReads(h)
 

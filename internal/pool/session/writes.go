@@ -17,6 +17,9 @@ func (s *Session) MayKeepWrites() bool {
 	return s.keepsWrites.Load() || s.wrote.Load() && isUnseen
 }
 
+// MayHoldLocks reports whether the running handler may have written or locked rows.
+func (s *Session) MayHoldLocks() bool { return s.wrote.Load() || s.locked.Load() }
+
 // NoteNoRows records that the running statement has affected no row. The caller has the session's lock, as the functions
 // of [Scope.Exec] and [Cursor.Read] do.
 func (sc *Scope) NoteNoRows() { sc.session.foundNoRows = true }
