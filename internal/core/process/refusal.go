@@ -7,6 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/poison"
 	"github.com/watermill-inbox/inbox/internal/core/refuse"
 )
 
@@ -78,33 +79,89 @@ func (m *Member) overrule(err error) error {
 	return refusal.Overrule(err)
 }
 
-// runAfterPause runs a call. If the event's last call was refused, it first waits for the end of that pause.
-func (p *Processor) runAfterPause(c *Call) attempt.Result {
-	if p.Pauses.Has(c.Event.Key) {
-		if err := p.awaitPause(c); err != nil {
-			return attempt.Failure(err)
-		}
+// checkPause is called between the claim and the handler, so a duplicate never waits for a pause.
+func (p *Processor) checkPause(c *Call) error {
+	if p.Pauses.IsEmpty() {
+		return nil
 	}
 
-	result := c.Scheduler.Run(c)
-	p.Pauses.Note(c.Event.Key, result.Err)
-
-	return result
+	return p.Pauses.Admit(c.forPauses())
 }
 
-// awaitPause waits without a connection, until the end of the delivery or of its subscription. A subscriber of the inbox
-// has a backoff instead, and a call inside another handler would keep that handler's connection.
-func (p *Processor) awaitPause(c *Call) error {
+func (c *Call) forPauses() refuse.Call {
+	call := refuse.Call{Event: c.Event.Key, Delivery: c.Message}
+	if c.IsDispatched() { // the subscriber has stored the event, and has a backoff
+		return call
+	}
+
+	// An event that may be good waits for other events only if the wait can neither lose it nor use up its deliveries.
+	call.Limited = msgstate.SubscriberOf(c.Context).LimitsDeliveries
+	if !call.Limited && !c.mayNotReturn() && c.isFromRouter() {
+		call.Consumer = c.Event.Consumer
+	}
+
+	return call
+}
+
+// runBetweenPauses runs a call. While its handler is paused, it waits without a connection.
+func (p *Processor) runBetweenPauses(c *Call) attempt.Result {
+	for {
+		result := c.Scheduler.Run(c)
+
+		switch paused := refuse.PausedBy(result.Err); {
+		case paused == nil:
+			p.noteForPauses(c, &result)
+
+			return result
+		case !c.awaitPause(paused):
+			return attempt.Failure(c.leavePause(paused))
+		}
+	}
+}
+
+func (p *Processor) noteForPauses(c *Call, result *attempt.Result) {
+	if refuse.Is(result.Err) {
+		p.Pauses.NoteRefusal(c.forPauses(), result.Err)
+
+		return
+	}
+
+	p.Pauses.ForgetEvent(c.Event.Key)
+
+	if result.Outcome == attempt.Committed || result.Outcome == attempt.Ignored {
+		p.Pauses.ForgetConsumer(c.Event.Consumer)
+	}
+}
+
+// awaitPause returns false at the end of the delivery or of its subscription. A subscriber of the inbox has a backoff
+// instead, and a call inside another handler would keep that handler's connection.
+func (c *Call) awaitPause(paused *refuse.Paused) bool {
+	if paused.IsRepeat || c.IsDispatched() || c.isNested() {
+		return false
+	}
+
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
 	defer context.AfterFunc(msgstate.SubscriptionOf(c.Context), cancel)()
 
-	if c.IsDispatched() || c.isNested() {
-		cancel()
-	}
-
 	c.Queued.Start()
 	defer c.Queued.Stop()
 
-	return p.Pauses.Await(ctx, c.Event.Key)
+	return paused.Await(ctx)
+}
+
+// leavePause returns the error of a call that has not reached its handler. An event that has only waited for other
+// events is nacked, which keeps it out of the poison queue.
+func (c *Call) leavePause(paused *refuse.Paused) error {
+	if paused.IsOwn {
+		return paused.Refusal
+	}
+
+	reachesBroker := msgstate.IsReceived(c.Context, c.Message) || poison.CanNack(c.Context, c.Message)
+	if reachesBroker && !msgstate.IsInMemory(c.Context) {
+		c.Message.Nack()
+		rememberNack(c.Message)
+	}
+
+	return c.Wrap(c.Context, "waiting, after the refusal of other events, with", paused.Refusal)
 }

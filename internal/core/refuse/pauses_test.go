@@ -2,17 +2,21 @@ package refuse
 
 import (
 	"encoding/binary"
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-func keyOf(n int) (key identity.Key) {
-	binary.BigEndian.PutUint64(key[:], uint64(n))
+// deliveryOf returns a call for a new delivery of an event.
+func deliveryOf(event int, consumer string) (c Call) {
+	c = Call{Delivery: message.NewMessage("", nil), Consumer: consumer}
+	binary.BigEndian.PutUint64(c.Event[:], uint64(event))
 
-	return key
+	return c
 }
 
 func TestPausesAreBoundedAndKeepTheNewestEvent(t *testing.T) {
@@ -21,7 +25,7 @@ func TestPausesAreBoundedAndKeepTheNewestEvent(t *testing.T) {
 	pauses := &Pauses{Length: time.Minute}
 
 	for n := range 2 * maxPaused {
-		if pauses.Note(keyOf(n), new(Error)); !pauses.Has(keyOf(n)) {
+		if pauses.NoteRefusal(deliveryOf(n, ""), new(Error)); pauses.Admit(deliveryOf(n, "")) == nil {
 			t.Fatalf("event %d has no pause", n)
 		}
 	}
@@ -31,28 +35,64 @@ func TestPausesAreBoundedAndKeepTheNewestEvent(t *testing.T) {
 	}
 }
 
+// waits starts all calls at once, and returns how long each has waited. end gets each call that is admitted.
+func waits(t *testing.T, pauses *Pauses, end func(Call), calls ...Call) (all []time.Duration) {
+	t.Helper()
+
+	began, waited := time.Now(), make(chan time.Duration)
+
+	for _, c := range calls {
+		go func() {
+			for paused := new(Paused); errors.As(pauses.Admit(c), &paused); {
+				paused.Await(t.Context())
+			}
+
+			end(c)
+			waited <- time.Since(began)
+		}()
+	}
+
+	for range calls {
+		all = append(all, <-waited)
+	}
+
+	return all
+}
+
 func TestASuccessEndsTheWaitOfTheOtherCopies(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		pauses, key, began := &Pauses{Length: time.Minute}, keyOf(1), time.Now()
-		pauses.Note(key, new(Error))
+		pauses := &Pauses{Length: time.Minute}
+		pauses.NoteRefusal(deliveryOf(1, ""), new(Error))
 
-		waited := make(chan time.Duration)
+		got := waits(t, pauses, func(c Call) { pauses.ForgetEvent(c.Event) }, deliveryOf(1, ""), deliveryOf(1, ""))
+		if !slices.Equal(got, []time.Duration{time.Minute, time.Minute}) {
+			t.Errorf("the copies waited %v, want a minute", got)
+		}
+	})
+}
 
-		for range 2 {
-			go func() {
-				if err := pauses.Await(t.Context(), key); err != nil {
-					t.Error(err)
-				}
+func TestARefusedConsumerMakesOneCallAMinute(t *testing.T) {
+	t.Parallel()
 
-				pauses.Note(key, nil)
-				waited <- time.Since(began)
-			}()
+	synctest.Test(t, func(t *testing.T) {
+		pauses := &Pauses{Length: time.Minute}
+		refuse := func(c Call) { pauses.NoteRefusal(c, new(Error)) }
+
+		for range 2 * maxInARow { // the redeliveries of one event count once
+			refuse(deliveryOf(0, "billing"))
 		}
 
-		if first, second := <-waited, <-waited; first != time.Minute || second != time.Minute {
-			t.Errorf("the copies waited %s and %s, want a minute", first, second)
+		for n := 1; n < maxInARow; n++ {
+			if got := waits(t, pauses, refuse, deliveryOf(n, "billing")); got[0] != 0 {
+				t.Errorf("event %d waited %v", n, got)
+			}
+		}
+
+		got := waits(t, pauses, refuse, deliveryOf(10, "billing"), deliveryOf(11, "billing"), deliveryOf(12, "mailer"))
+		if !slices.Equal(got, []time.Duration{0, time.Minute, 2 * time.Minute}) {
+			t.Errorf("the events waited %v", got)
 		}
 	})
 }

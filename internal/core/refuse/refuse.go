@@ -4,7 +4,7 @@
 //
 //	start.go    refuses settings of Watermill's routers and clients, before a handler starts
 //	attempt.go  refuses what a running handler does, and fails its attempt whatever the handler makes of the error
-//	pauses.go   keeps the next call for a refused event from following at once
+//	pauses.go   keeps the next call for a refused event or consumer from following at once
 //
 // Every waivable refusal passes through this package, but each mistake is found where its fact shows:
 //
@@ -15,7 +15,7 @@
 //	deduplicator             start.go; core/chain logs a Deduplicator that the start cannot see
 //	write-without-context    pool/bypass/statement.go, pool/join/route.go
 //	read-without-context     pool/bypass/statement.go
-//	publish-without-context  core/enlist/messages.go
+//	publish-without-context  core/enlist/messages.go, for few messages
 //	outer-transaction        core/chain/chain.go, pool/bypass/statement.go, pool/join/route.go
 //	unkept-outputs           worker/delivery.go
 //	skipped-pool-hook        the module pgxinbox, through bridge/setup.go
