@@ -75,9 +75,8 @@ func TestMistakesInPublishingAreFound(t *testing.T) {
 	t.Parallel()
 
 	for want, receipt := range map[string]func(context.Context) *message.Message{
-		"lacks its handler's context": func(context.Context) *message.Message { return order("receipt") },
-		"has no UUID":                 func(ctx context.Context) *message.Message { return message.NewMessageWithContext(ctx, "", nil) },
-		"":                            func(ctx context.Context) *message.Message { return receiptWith(inbox.WithoutTx(ctx)) },
+		"has no UUID": func(ctx context.Context) *message.Message { return message.NewMessageWithContext(ctx, "", nil) },
+		"":            func(ctx context.Context) *message.Message { return receiptWith(inbox.WithoutTx(ctx)) },
 	} {
 		env := newEnv(t)
 		handler := chargeAndPublish(t, env, &uuidSet{}, receipt)
@@ -89,6 +88,32 @@ func TestMistakesInPublishingAreFound(t *testing.T) {
 		if !strings.Contains(failure, want) || want == "" && failure != "" {
 			t.Errorf("the failure is %q, want %q", failure, want)
 		}
+	}
+}
+
+func TestAMessageWithoutTheContextIsAMistakeOnlyBeforeTheFirstWrite(t *testing.T) {
+	t.Parallel()
+
+	env, charges := newEnv(t), inboxtest.Count(t, `SELECT count(*) FROM charges`)
+	inboxtest.RequireOnce(t, env, chargeAndPublish(t, env, &uuidSet{}, func(context.Context) *message.Message { return order("receipt") }),
+		order("1"), charges)
+
+	events, err := env.Inbox.Publisher("early", &uuidSet{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	failure := failureOf(t, func(t testing.TB) {
+		t.Helper()
+		inboxtest.RequireOnce(t, env, func(msg *message.Message) error {
+			published := events.Publish("paid", order("receipt"))
+			_, err := env.Inbox.DB().ExecContext(msg.Context(), `INSERT INTO charges (order_id) VALUES ('2')`)
+
+			return errors.Join(published, err)
+		}, order("2"), inboxtest.Count(t, `SELECT count(*) FROM charges WHERE order_id = '2'`))
+	})
+	if !strings.Contains(failure, "published a message without its context") {
+		t.Errorf("the failure is %q", failure)
 	}
 }
 

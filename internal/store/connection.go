@@ -132,6 +132,16 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 	}
 }
 
+// InterruptWith makes the end of ctx end a waiting statement, even if the driver ignores the statement's own context. The
+// caller calls stop when it no longer sends statements with ctx.
+func (tx *Tx) InterruptWith(ctx context.Context) (stop func()) {
+	if !tx.db.driver.Load().WaitsForServer {
+		return func() {}
+	}
+
+	return tx.db.interruptIfLate(ctx, tx.Conn)
+}
+
 // interrupterOf returns nil if the driver has no way to end a running statement.
 func (db *DB) interrupterOf(conn *sqlx.Conn) (interrupter io.Closer) {
 	_ = db.onDriverConn(conn, func(driverConn any) error {

@@ -217,7 +217,7 @@ const (
 	burst      = 3 * poolSize
 )
 
-var kinds = append(slices.Repeat([]string{healthy, quits, healthy, logs, flaky}, 8), nacks, refuses, declined, panics, cancels, drops, drops, drops)
+var kinds = append(slices.Repeat([]string{healthy, quits, healthy, logs, flaky, forgets}, 8), nacks, refuses, declined, panics, cancels, drops, drops, drops)
 
 func startProducer(f *fleet) *producer {
 	ctx, cancel := context.WithCancel(f.t.Context())

@@ -36,6 +36,7 @@ const (
 	quits    = "quits"    // returns nil when its context ends
 	logs     = "logs"     // only logs the error of its statement after that end
 	drops    = "drops"    // writes and publishes without its context, and then is flaky; see DropsContext
+	forgets  = "forgets"  // writes with its context, publishes without it, and then is flaky
 	report   = "report"   // goes to the busy handler, whose receipts the broker may refuse
 	entry    = "entry"    // goes to the ledger
 )
@@ -235,7 +236,12 @@ func (h *handlers) record(msg *message.Message, topic string) error {
 		return err
 	}
 
-	return h.events.Publish(h.spec.Prefix+topic, message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload))
+	receipt := message.NewMessage(watermill.NewUUID(), msg.Payload)
+	if kindOf(msg.UUID) != forgets {
+		receipt.SetContext(msg.Context())
+	}
+
+	return h.events.Publish(h.spec.Prefix+topic, receipt)
 }
 
 // report is the busy handler. Behind a preset, it has more messages in flight than the pool has connections.
@@ -279,7 +285,7 @@ func (h *handlers) charge(msg *message.Message) error {
 	switch kind := kindOf(msg.UUID); {
 	case h.spec.IsOrdinary && h.isRepetition(msg):
 		return nil
-	case kind == declined, (kind == flaky || kind == drops) && d.calls == 1:
+	case kind == declined, (kind == flaky || kind == drops || kind == forgets) && d.calls == 1:
 		return errors.New("the card was declined")
 	case kind == cancels:
 		return context.Canceled

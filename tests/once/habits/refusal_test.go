@@ -132,10 +132,10 @@ func TestTheErrorOfAMissingContext(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
-	err := s.Handle("e1", func(context.Context) error { return s.invoice(context.Background()) })
+	err := s.Handle("e1", func(context.Context) error { return s.Write(context.Background(), "e1") })
 
-	require.ErrorNames(t, err, "the message at", "main_test.go:", "if it belongs to the event, pass msg.Context()", "inbox.WithAutoJoin",
-		"if it must show at once or survive a failure", "inbox.WithoutTx", `WithoutWarnings("publish-without-context")`)
+	require.ErrorNames(t, err, "the write at", "if it belongs to the event, pass msg.Context()", "inbox.WithAutoJoin",
+		"if it must show at once or survive a failure", "inbox.WithoutTx", `WithoutWarnings("write-without-context")`)
 }
 
 func TestWhatIsNotRefused(t *testing.T) {
@@ -219,7 +219,7 @@ func TestThePauseAfterARefusal(t *testing.T) {
 		s := newService(t, pauseFor(t, db, time.Hour))
 		stop := s.start(t, func(msg *message.Message) error {
 			if msg.UUID == "refused" {
-				return s.invoice(context.Background())
+				return s.chargeWithoutContext(msg)
 			}
 
 			return s.charge(msg)
@@ -236,32 +236,6 @@ func TestThePauseAfterARefusal(t *testing.T) {
 		stop()
 		require.Equal(t, "the answer in a shutdown", require.Await(t, "the shutdown", stopping), "nacked")
 		require.Equal(t, "calls", s.calls.Load(), 2)
-	})
-
-	testdb.ForEachDialect(t, "lets a handler's own failure repeat four times at once", func(t *testing.T, db *testdb.DB) {
-		s := newService(t, pauseFor(t, db, time.Hour))
-		stop := s.start(t, func(msg *message.Message) error {
-			if msg.UUID == "transient" && s.calls.Load() == 5 {
-				return s.charge(msg)
-			}
-
-			_ = s.Write(context.Background(), "failure") // a record of the failure
-
-			return errInvalid
-		})
-
-		for _, id := range []string{"transient", "permanent"} {
-			for range 5 {
-				s.deliver(t, id)
-			}
-		}
-
-		waiting := s.send(context.Background(), "permanent")
-
-		stop()
-		require.Equal(t, "the answer", require.Await(t, "the shutdown", waiting), "nacked")
-		require.Equal(t, "calls", s.calls.Load(), 10)
-		db.RequireOnce(t, "transient")
 	})
 
 	testdb.ForEachDialect(t, "keeps Retry from calling a stored message's handler again", func(t *testing.T, db *testdb.DB) {

@@ -60,7 +60,7 @@ func TestTheTransactionOfAMiddleware(t *testing.T) {
 		"ib.DB()":  func(s *service) *sql.DB { return s.Inbox.DB() },
 	} {
 		testdb.ForEach(t, testdb.Servers, "is refused in front of the inbox, on "+name, func(t *testing.T, db *testdb.DB) {
-			s := newService(t, db)
+			s := newService(t, pauseFor(t, db, time.Millisecond))
 			s.start(t, s.chargeInContextsTx, transactional(pool(s)), s.Inbox.Middleware)
 
 			for _, id := range running.Numbered("e%d", 40) { // more than the calls in which the inbox reads the stack

@@ -29,16 +29,14 @@ func TestContexts(t *testing.T) {
 		s.Log.RequireWarnings(t)
 	})
 
-	onOneDialect(t, "a dropped context is refused, and is reported once", func(t *testing.T, s *service) {
+	onOneDialect(t, "a dropped context before any write publishes at once, and is reported once", func(t *testing.T, s *service) {
 		for _, id := range []string{"e1", "e2"} {
-			require.ErrorNames(t, s.Handle(id, func(context.Context) error {
-				_ = s.events.Publish("paid", message.NewMessage("o1", []byte("dropped")))
-
-				return nil
-			}), "the message at", "contexts_test.go:", "lacks its handler's context")
+			require.ErrorIs(t, s.Handle(id, func(context.Context) error {
+				return errors.Join(s.events.Publish("paid", message.NewMessage("o1", []byte(id))), errFailed)
+			}), errFailed)
 		}
 
-		s.broker.require(t)
+		s.broker.require(t, "paid:e1", "paid:e2")
 		s.Log.RequireWarnings(t, "without its context")
 	})
 

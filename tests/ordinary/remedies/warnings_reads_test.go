@@ -19,7 +19,7 @@ func TestALockingReadWithoutTheContext(t *testing.T) {
 	followInBothWirings(t, []remedy{{
 		name:    "passing the context",
 		page:    "docs/warnings.md",
-		quotes:  []string{"a statement of `ib.DB()` or `pgxinbox.NewPool` that certainly writes or locks rows"},
+		quotes:  []string{"A statement that certainly writes or locks rows"},
 		engines: withRowLocks,
 		run: func(_ *testing.T, s *shop) string {
 			s.open()

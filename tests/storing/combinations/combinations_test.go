@@ -55,6 +55,9 @@ var wirings = []wiring{
 	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck),
 	wire(viaMiddleware, storeFirst, outputs, ownAck),
 	wire(viaInTx, storeOrdered, plugin, publishing, ownAck),
+	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck, bareMessages, ackedDrops),
+	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, bareMessages),
+	wire(viaInTx, storeFirst, publishing, bareMessages),
 }
 
 func TestHistories(t *testing.T) {

@@ -97,6 +97,7 @@ var allFeatures = []*feature{
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
 	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck, skippedCollisions,
+	bareMessages, ackedDrops,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -144,6 +145,12 @@ var (
 	ownAck = &feature{name: "own ack", fits: func(w wiring) bool {
 		return (w.wrapsHandler() || w.has(plugin)) && (w.mode != ordinary || !w.has(batchHandler))
 	}}
+	// bareMessages publishes without the context, always after a write. The model ignores this feature.
+	bareMessages = &feature{name: "message.NewMessage", warning: "publish-without-context", fits: func(w wiring) bool {
+		return w.has(publishing) && !w.has(batchHandler) && !w.has(droppedContext) && !w.has(silenced)
+	}}
+	// ackedDrops also acks a failure before the write, which follows an UPDATE of no row.
+	ackedDrops = &feature{name: "acked drops", fits: func(w wiring) bool { return w.mode == ordinary && w.has(ownAck) }}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}
 )

@@ -64,8 +64,14 @@ func (s *service) newHandler() message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx, script := msg.Context(), s.scriptOf(msg.UUID)
 
-		if s.has(ownAck) && (s.mode != ordinary || !script.early) {
+		if s.has(ownAck) && (s.mode != ordinary || !script.early || s.has(ackedDrops)) {
 			msg.Ack()
+		}
+
+		if s.has(ackedDrops) {
+			if _, err := s.Inbox.DB().ExecContext(ctx, "UPDATE "+s.Table("effects")+" SET note = '' WHERE 1 = 0"); err != nil {
+				return nil, err
+			}
 		}
 
 		msg.Metadata.Set("effect", string(msg.Payload))
@@ -185,6 +191,10 @@ func (s *service) send(ctx context.Context, topic string, cause *message.Message
 
 	if !s.has(batchHandler) { // without its context, a message of Batch would belong to the batch's first event
 		ctx = s.passed(ctx)
+	}
+
+	if s.has(bareMessages) {
+		ctx = context.Background()
 	}
 
 	return s.events.Publish(topic, message.NewMessageWithContext(ctx, cause.UUID, []byte(outputOf(cause.UUID))))

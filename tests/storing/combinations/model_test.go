@@ -128,7 +128,11 @@ func (m *model) handleAtOnce(e *event, copies int) {
 		e.callProvider()
 	default:
 		e.callProvider()
-		e.want.Nacks += copies
+
+		failsByItself := slices.Contains([]action{fail, panics, reject, retryAfter}, e.action)
+		if isDropped := m.has(ackedDrops) && e.early && failsByItself; !isDropped {
+			e.want.Nacks += copies
+		}
 	}
 }
 

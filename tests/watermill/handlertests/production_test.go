@@ -155,11 +155,11 @@ func TestAHandlerThatIsRepeatedAtAnotherIsolationLevel(t *testing.T) {
 		require.Equal(t, "the failure", judge(t, db, correct, accepted), "")
 	})
 
-	testdb.ForEach(t, engines, "fails if it then publishes without its context", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, engines, "gets a warning if it then publishes without its context", func(t *testing.T, db *testdb.DB) {
 		failure := judge(t, db, func(ctx context.Context, r repository, events message.Publisher) error {
 			return inTurn(func() error { return readAfterWrite(ctx, r) }, func() error { return events.Publish("paid", order("receipt")) })
 		}, accepted)
-		require.ErrorNames(t, errors.New(failure), "the message at", "lacks its handler's context")
+		require.ErrorNames(t, errors.New(failure), "inboxtest: warning", "the message at", "was rolled back")
 	})
 }
 

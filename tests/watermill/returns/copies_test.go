@@ -118,12 +118,17 @@ func TestACopyWithoutANewDelayStaysADuplicate(t *testing.T) {
 	due.Metadata.Set(delay.DelayedForKey, "1s")
 	due.Metadata.Set(delay.DelayedUntilKey, time.Now().UTC().Format(time.RFC3339))
 
-	for i, msg := range []*message.Message{message.NewMessage("e1", nil), due} {
+	// A new delay of the same length would have the same metadata as these two delays.
+	short, early := message.NewMessage("e3", nil), message.NewMessage("e4", nil)
+	delay.Message(short, delay.For(time.Millisecond))
+	delay.Message(early, delay.For(time.Hour))
+
+	for i, msg := range []*message.Message{short, early, message.NewMessage("e1", nil), due} {
 		deliver(t, s.orders, msg)
 		require.Equal(t, "the replay's ack", deliver(t, s.orders, s.broker.await(t, i+1)), true)
 	}
 
-	s.db.RequireOnce(t, "e1", "e2")
+	s.db.RequireOnce(t, "e1", "e2", "e3", "e4")
 }
 
 // The first attempt delays its own message and then fails, so Retry passes the changed message to the second attempt.

@@ -1,0 +1,221 @@
+package forgetting_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+var errBusy = errors.New("the provider is busy")
+
+func (s *service) chargeWithoutContext(msg *message.Message) error {
+	return s.Write(context.Background(), msg.UUID)
+}
+
+func TestAWriteWithoutTheContextLosesNoEvent(t *testing.T) {
+	t.Parallel()
+
+	for name, connect := range map[string]client{
+		"core NATS":             onCoreNATS,
+		"a wrapped subscriber":  wrapped(wrapped(onCoreNATS)),
+		"DeliverNew":            onJetStream(natsgo.DeliverNew()),
+		"NoRequeueOnNack":       withoutRequeue,
+		"an auto-delete queue":  onRabbitMQ(func(c *amqp.Config) { c.Queue.AutoDelete = true }),
+		"Redis without a group": onRedis(""),
+		"Kafka without a group": onKafkaWithoutGroup,
+	} {
+		testdb.ForEachDialect(t, "on "+name, func(t *testing.T, db *testdb.DB) {
+			s, ids := newService(t, db, connect), running.Numbered("e%d", 10)
+			s.start(t, s.chargeWithoutContext)
+			s.publish(t, ids...)
+
+			db.AwaitEffects(t, ids...)
+			s.Log.RequireWarnings(t, "write without its context")
+		})
+	}
+
+	for name, connect := range map[string]client{
+		"JetStream":     onJetStream(),
+		"RabbitMQ":      onRabbitMQ(func(*amqp.Config) {}),
+		"a Redis group": onRedis("billing"),
+		"a wrapped GoChannel": wrapped(func(t *testing.T) (message.Publisher, message.Subscriber) {
+			channel := running.NewPubSub(t)
+
+			return channel, channel
+		}),
+	} {
+		t.Run("stays refused on "+name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), connect)
+			poisoned := s.addPoisonQueue(t)
+			s.start(t, s.chargeWithoutContext)
+			s.publish(t, "e1")
+
+			require.Eventually(t, "the poison copy", func() bool { return len(poisoned()) == 1 })
+			s.RequireOnce(t)
+		})
+	}
+}
+
+// Each handler is right on plain Watermill. It ends by counting the rows that it has marked.
+func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
+	t.Parallel()
+
+	none := context.Background()
+	mark := func(s *service, db testdb.Execer) error {
+		_, err := db.ExecContext(none, "UPDATE "+s.Table("effects")+" SET note = 'paid'")
+
+		return err
+	}
+
+	for name, c := range map[string]struct {
+		engines []testdb.Engine
+		work    func(ctx context.Context, s *service) error
+		pool    int
+		marked  int
+	}{
+		"after a write": {testdb.All, func(ctx context.Context, s *service) error {
+			return cmp.Or(s.Write(ctx, "e1"), mark(s, s.Inbox.DB()))
+		}, 0, 2},
+		"in a transaction after a write": {testdb.All, func(ctx context.Context, s *service) error {
+			err := s.Write(ctx, "e1")
+
+			tx, beginErr := s.Inbox.DB().Begin()
+			if beginErr != nil {
+				return beginErr
+			}
+
+			return errors.Join(err, mark(s, tx), tx.Commit())
+		}, 0, 2},
+		"after a locking read": {testdb.Servers, func(ctx context.Context, s *service) error {
+			err := s.Inbox.DB().QueryRowContext(ctx, "SELECT event FROM "+s.Table("effects")+" FOR UPDATE").Scan(new(string))
+
+			return cmp.Or(err, mark(s, s.Inbox.DB()))
+		}, 0, 1},
+		"on a pool of one connection": {testdb.All, func(_ context.Context, s *service) error { return mark(s, s.Inbox.DB()) }, 1, 1},
+		"before a rejected statement": {testdb.All, func(ctx context.Context, s *service) error {
+			err := s.Write(none, "e1")
+			_, _ = s.Inbox.DB().ExecContext(ctx, s.InsertEffect(), sql.NullString{})
+
+			return cmp.Or(err, mark(s, s.Inbox.DB()))
+		}, 0, 2},
+	} {
+		testdb.ForEach(t, c.engines, name, func(t *testing.T, db *testdb.DB) {
+			require.OK(t, db.WriteEffect(none, db, "earlier"))
+
+			s, results := newService(t, db, onCoreNATS), make(chan string, 2)
+			countMarked := "SELECT count(*) FROM " + db.Table("effects") + " WHERE note = 'paid'"
+
+			db.SetMaxOpenConns(c.pool)
+			s.start(t, func(msg *message.Message) error {
+				var marked int
+
+				err := cmp.Or(c.work(msg.Context(), s), s.Inbox.DB().QueryRow(countMarked).Scan(&marked))
+				results <- fmt.Sprint(marked, err)
+
+				return err
+			})
+			s.publish(t, "e1")
+
+			require.Equal(t, "the handler's view", require.Await(t, "the handler", results), fmt.Sprint(c.marked, nil))
+			require.Eventually(t, "the commit", func() bool { return db.Count(t, "inbox") == 1 })
+			require.Equal(t, "marked rows", db.Int(t, countMarked), c.marked)
+		})
+	}
+
+	testdb.ForEach(t, testdb.Servers, "before any write, it shows at once and survives a failure", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, onCoreNATS)
+		s.start(t, func(msg *message.Message) error { return cmp.Or(s.chargeWithoutContext(msg), errBusy) })
+		s.publish(t, "running")
+
+		db.AwaitEffects(t, "running")
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "on a pgx pool", func(t *testing.T, db *testdb.DB) {
+		plain, err := pgxpool.New(none, db.DSN)
+		require.OK(t, err)
+		t.Cleanup(plain.Close)
+
+		s := newService(t, db, onCoreNATS)
+		pool := pgxinbox.NewPool(s.Inbox, plain)
+
+		s.start(t, func(msg *message.Message) error {
+			_, before := pool.Exec(none, db.InsertEffect(), "before")
+			_, joined := pool.Exec(msg.Context(), db.InsertEffect(), "e1")
+			_, after := pool.Exec(none, "UPDATE "+db.Table("effects")+" SET note = 'a'")
+
+			return errors.Join(before, joined, after, pgx.BeginFunc(none, pool, func(tx pgx.Tx) error {
+				_, err := tx.Exec(none, "UPDATE "+db.Table("effects")+" SET note = note || 'b'")
+
+				return err
+			}))
+		})
+		s.publish(t, "e1")
+
+		db.AwaitEffects(t, "before", "e1")
+		require.Equal(t, "notes", db.Lines(t, "SELECT note FROM "+db.Table("effects")), []string{"ab", "ab"})
+	})
+}
+
+func TestARefusalUnderMaxDeliver(t *testing.T) {
+	t.Parallel()
+
+	limited := onJetStream(natsgo.MaxDeliver(4))
+
+	t.Run("makes one call and one poison copy behind Retry", func(t *testing.T) {
+		t.Parallel()
+
+		var calls atomic.Int32
+
+		s, ids := newService(t, testdb.OpenWithEffects(t, testdb.Default()), limited), running.Numbered("e%d", 10)
+		poisoned := s.addPoisonQueue(t, middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}.Middleware)
+
+		s.start(t, func(msg *message.Message) error {
+			calls.Add(1)
+
+			return s.chargeWithoutContext(msg)
+		})
+		s.publish(t, ids...)
+
+		require.Eventually(t, "all poison copies", func() bool { return len(poisoned()) == len(ids) })
+		require.Equal(t, "calls", int(calls.Load()), len(ids))
+	})
+
+	t.Run("leaves a transient failure its deliveries", func(t *testing.T) {
+		t.Parallel()
+
+		var calls atomic.Int32
+
+		s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), limited)
+		s.start(t, func(msg *message.Message) error {
+			if calls.Add(1) == 4 {
+				return s.Write(msg.Context(), msg.UUID)
+			}
+
+			_ = s.Write(context.Background(), "failure") // a record of the failure
+
+			return errBusy
+		})
+		s.publish(t, "e1")
+
+		s.AwaitEffects(t, "e1")
+	})
+}
