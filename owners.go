@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/core/poison"
+	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/ops/registry"
 )
 
@@ -40,7 +41,7 @@ func (ib *Inbox) claimsAtStart(r *message.Router, isSilent bool) func(handlers [
 
 // claimConsumerOf returns an error if another service owns the consumer of a message.
 func (ib *Inbox) claimConsumerOf(msg *message.Message, consumer string) error {
-	if err := ib.registry.AwaitClaim(msg.Context(), consumer); err != nil {
+	if err := ib.registry.AwaitClaim(process.PatienceOf(msg.Context()), consumer); err != nil {
 		poison.NoteInboxError(msg.Context())
 
 		return fmt.Errorf("inbox: %w", err)

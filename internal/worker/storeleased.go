@@ -105,7 +105,12 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 		return 0, err
 	}
 
-	waiting, cancel := context.WithDeadline(d.arrived.Context(), until)
+	patience := d.arrived.Context()
+	if s.forgets { // no redelivery would follow
+		patience = context.WithoutCancel(patience)
+	}
+
+	waiting, cancel := context.WithDeadline(patience, until)
 	defer cancel()
 
 	stop := context.AfterFunc(s.life.receiving, cancel)

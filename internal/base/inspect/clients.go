@@ -58,7 +58,7 @@ func Forgets(sub message.Subscriber) msgstate.Forgetting {
 	config := field(v, "config")
 
 	switch {
-	case belongsTo(v, "/pubsub/gochannel") && v.Type().Name() == "GoChannel":
+	case isGoChannel(v):
 		return msgstate.InProcess
 	case belongsTo(v, "/pubsub/gochannel"), // a FanOut has already acked the message to its broker
 		belongsTo(v, "-amqp") && isTrue(field(config, "Consume", "NoRequeueOnNack")),
@@ -75,6 +75,13 @@ func Forgets(sub message.Subscriber) msgstate.Forgetting {
 	default:
 		return msgstate.Never
 	}
+}
+
+// IsGoChannel reports whether pub is a GoChannel, or a wrapper around one.
+func IsGoChannel(pub message.Publisher) bool { return isGoChannel(innermost[publishing](pub)) }
+
+func isGoChannel(v reflect.Value) bool {
+	return belongsTo(v, "/pubsub/gochannel") && v.Type().Name() == "GoChannel"
 }
 
 func hasNoGroup(config reflect.Value) bool {

@@ -47,6 +47,11 @@ type subscribing interface {
 	Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error)
 }
 
+// publishing is the same for a publisher.
+type publishing interface {
+	Publish(topic string, messages ...*message.Message) error
+}
+
 // innermost returns the struct behind all wrappers that have exactly one client with the methods of Role. It stops at
 // one of Watermill's Pub/Subs, and at the inbox's own clients.
 func innermost[Role any](c Role) reflect.Value {

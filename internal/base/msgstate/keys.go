@@ -1,10 +1,6 @@
 package msgstate
 
-import (
-	"context"
-
-	"github.com/ThreeDotsLabs/watermill/message"
-)
+import "context"
 
 // KeyOf returns the unexported context key that one of Watermill's functions reads, such as
 // message.PublishTopicFromCtx. It calls the function with a context that records the lookup.
@@ -26,14 +22,6 @@ func (p *keyProbe) Value(key any) any {
 	p.key = key
 
 	return nil
-}
-
-// IsInMemory reports whether the message with this context comes from a GoChannel, or from a FanOut, which has already
-// acked it to its broker. Neither delivers a nacked message again after a shutdown.
-func IsInMemory(ctx context.Context) bool {
-	name := message.SubscriberNameFromCtx(ctx)
-
-	return name == GoChannelName || name == "gochannel.FanOut"
 }
 
 // The metadata keys of Watermill's PoisonQueue, whose package the core does not depend on.

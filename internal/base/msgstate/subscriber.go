@@ -11,6 +11,10 @@ type Subscriber struct {
 	Redelivers       bool // a cancelled message comes again
 	LimitsDeliveries bool // each ack deadline uses up one of a message's deliveries
 	Forgets          Forgetting
+
+	// RouterStops reports whether the handler's whole router is stopping, and not only the handler. It is nil without
+	// the plugin.
+	RouterStops func() bool
 }
 
 // Forgetting says from when on a subscriber would not deliver an unacked message again.
@@ -39,18 +43,26 @@ func SubscriberOf(ctx context.Context) Subscriber {
 	return s
 }
 
-// GoChannelName is the name that a router gives to Watermill's GoChannel, as a publisher and as a subscriber.
-const GoChannelName = "gochannel.GoChannel"
-
 // ForgettingOf describes the subscriber of the message with this context. Without the plugin, it knows only a GoChannel
 // and a FanOut.
 func ForgettingOf(ctx context.Context) Forgetting {
 	switch message.SubscriberNameFromCtx(ctx) {
-	case GoChannelName:
+	case "gochannel.GoChannel":
 		return InProcess
 	case "gochannel.FanOut":
 		return AtOnce
 	default:
 		return SubscriberOf(ctx).Forgets
 	}
+}
+
+// IsOnlyCopy reports whether the message with this context is lost unless its delivery handles it, at least in a
+// shutdown.
+func IsOnlyCopy(ctx context.Context) bool { return ForgettingOf(ctx) >= AtStop }
+
+// NackMayLose reports whether no broker would keep the message with this context if it were nacked now.
+func NackMayLose(ctx context.Context) bool {
+	forgets := ForgettingOf(ctx)
+
+	return forgets >= AtOnce || forgets == AtStop && SubscriptionOf(ctx).Err() != nil
 }

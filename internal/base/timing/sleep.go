@@ -12,3 +12,10 @@ func Sleep(ctx context.Context, d time.Duration) {
 	case <-ctx.Done():
 	}
 }
+
+// IsFake reports whether the caller runs in a bubble of testing/synctest, whose clock has no monotonic reading.
+func IsFake() bool {
+	now := time.Now()
+
+	return now == now.Round(0) //nolint:staticcheck // Equal would ignore the monotonic reading
+}

@@ -52,7 +52,8 @@ func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 		predecessorDone = c.Ticket.PredecessorDone()
 	}
 
-	if !c.InTx { // InTx may complete work that cannot be repeated, so it keeps waiting after its context has ended
+	// InTx may complete work that cannot be repeated, so it keeps waiting after its context has ended.
+	if !c.InTx && !c.OutlastsShutdown() {
 		contextDone = c.Context.Done()
 	}
 

@@ -55,12 +55,16 @@ func (rs *Routers) Add(r *message.Router) {
 // InUse reports whether any router has ever had the plugin.
 func (rs *Routers) InUse() bool { return rs.inUse.Load() }
 
-// HaveStopped reports whether routers have run, and none is running now.
+// HaveStopped reports whether routers have run, and all of them are stopping or have stopped.
 func (rs *Routers) HaveStopped() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 
-	haveRun := rs.running != nil // startWork creates the map for the first router
+	for r := range rs.running {
+		if !r.isStopping() {
+			return false
+		}
+	}
 
-	return haveRun && len(rs.running) == 0
+	return rs.running != nil // startWork creates the map for the first router
 }

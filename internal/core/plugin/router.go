@@ -2,6 +2,7 @@ package plugin
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -29,9 +30,11 @@ type router struct {
 	unanswered  inFlight // the messages of ended subscriptions
 	stopWork    func()
 	subscribers map[string]msgstate.Subscriber // by handler
+	isClosing   atomic.Bool                    // Router.Close has begun, and may not have ended the contexts yet
 }
 
 type subscription struct {
+	ctx     context.Context
 	number  int    // 1 for the first subscription of its router
 	handler string // "" until the first message
 }
@@ -52,15 +55,38 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
 	return nil
 }
 
-func (r *router) subscriberOf(handler string) msgstate.Subscriber {
+func (r *router) subscriberOf(s *subscription) msgstate.Subscriber {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
 
-	return r.subscribers[handler]
+	subscriber := r.subscribers[s.handler]
+	subscriber.RouterStops = func() bool {
+		if s.ctx.Err() == nil { // a running handler takes no lock
+			return r.isClosing.Load()
+		}
+
+		r.all.mu.Lock()
+		defer r.all.mu.Unlock()
+
+		return r.isStopping()
+	}
+
+	return subscriber
+}
+
+// isStopping reports whether no handler will get another message. The caller holds the lock.
+func (r *router) isStopping() bool {
+	for s := range r.subscriptions {
+		if s.ctx.Err() == nil {
+			return r.isClosing.Load()
+		}
+	}
+
+	return true
 }
 
 // begin adds a subscription. It runs inside Router.RunHandlers, whose lock makes Router.Handlers safe.
-func (r *router) begin() *subscription {
+func (r *router) begin(ctx context.Context) *subscription {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
 
@@ -71,7 +97,7 @@ func (r *router) begin() *subscription {
 
 	r.updateUnassigned()
 
-	s := &subscription{number: r.begun}
+	s := &subscription{ctx: ctx, number: r.begun}
 	r.subscriptions[s] = true
 
 	return s

@@ -157,8 +157,7 @@ func (c *Call) leavePause(paused *refuse.Paused) error {
 		return paused.Refusal
 	}
 
-	reachesBroker := msgstate.IsReceived(c.Context, c.Message) || poison.CanNack(c.Context, c.Message)
-	if reachesBroker && !msgstate.IsInMemory(c.Context) {
+	if poison.CanNack(c.Context, c.Message) || msgstate.IsReceived(c.Context, c.Message) && !c.isOnlyCopy {
 		c.Message.Nack()
 		rememberNack(c.Message)
 	}

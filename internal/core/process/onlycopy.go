@@ -1,0 +1,52 @@
+package process
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+)
+
+// Some subscribers keep no copy of a message, at least in a shutdown; see [msgstate.Forgetting]. The end of such a
+// message's context is no reason to give it up:
+//
+//   - It waits for the database until its handler is stopped, see [PatienceOf].
+//   - Each run of its handler gets a live context, and a whole grace period.
+//   - A handler that returns nil commits.
+//   - A failure reaches the poison queue, even after an interruption.
+
+// PatienceOf returns the context that limits a message's waits for the database. That is the message's own context,
+// unless the message is the only copy. A Timeout in front of the inbox still ends the waits.
+func PatienceOf(ctx context.Context) context.Context {
+	if !msgstate.IsOnlyCopy(ctx) || !msgstate.EndsBefore(ctx, message.HandlerNameFromCtx(ctx)) {
+		return ctx
+	}
+
+	return Values{Context: msgstate.SubscriptionOf(ctx), Of: context.WithoutCancel(ctx)}
+}
+
+// noteSubscriber is called at the beginning of a call. A subscriber of the inbox stores its message instead of losing it.
+func (c *Call) noteSubscriber() {
+	c.isOnlyCopy = !c.IsDispatched() && !c.Nested && msgstate.IsOnlyCopy(c.Context)
+
+	c.Patience = c.Context
+	if c.isOnlyCopy {
+		c.Patience = PatienceOf(c.Context)
+	}
+}
+
+// OutlastsShutdown reports whether the call keeps its place in a queue after its handler was stopped.
+func (c *Call) OutlastsShutdown() bool { return c.Patience != c.Context }
+
+// beginOwnGrace is called right before the handler of the only copy, however long that message has waited.
+func (p *Processor) beginOwnGrace(c *Call) {
+	// In a bubble of testing/synctest, the clock stands still during Router.Close, whose mutexes block other goroutines.
+	// A handler that waits for the end of its context would wait for ever.
+	if msgstate.ForgettingOf(c.Context) == msgstate.InProcess && timing.IsFake() {
+		return
+	}
+
+	p.restartGrace(c)
+}
