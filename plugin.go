@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/core/chain"
 	"github.com/watermill-inbox/inbox/internal/core/plugin"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
@@ -50,14 +51,17 @@ func (ib *Inbox) Plugin(r *message.Router) error {
 	}
 
 	isSilent := ctx.Err() != nil // the claims would wait for the database a second time
-	if err := ib.start.Router(r, ib.claimsAtStart(r, isSilent)); err != nil {
-		return err
-	}
+	check := ib.start.Router(r, ib.claimsAtStart(r, isSilent))
+	noteHandlers := ib.routers.Add(r)
 
-	ib.routers.Add(r)
-	chain.AddInnermost(r)
+	inspect.AddMiddleware(r, chain.Innermost)
 
-	return nil
+	return inspect.OnStart(r, func(handlers []inspect.Handler) error {
+		noteHandlers(handlers)
+		chain.KeepInnermost(r, handlers)
+
+		return check(handlers)
+	})
 }
 
 // newRouters returns the set of routers that have [Inbox.Plugin]. The set calls [Inbox.Run] while a router runs.

@@ -12,6 +12,20 @@ var (
 			"which acks the unhandled rest of a batch at a stop and at AckDeadline",
 		"set SubscribeBatchSize to 1 in its schema; for a delayed subscriber, see docs/brokers.md",
 		"the loss of these events")
+	EphemeralConsumer = refusal("ephemeral-consumer",
+		"Inbox found a subscriber of watermill-nats's package jetstream whose consumer is not durable, "+
+			"so NATS deletes it while a message waits for the database",
+		"create a durable consumer and pass jetstream.ExistingConsumer as ResourceInitializer, or use the preset",
+		"that the handler gets no events after an outage, until a restart")
+	ExhaustedPool = refusal("exhausted-pool",
+		"Inbox found that watermill-sql's subscribers can hold all connections of its pool, "+
+			"while each of their messages needs another",
+		"give these subscribers a pool of their own, or raise the pool's limit by their number",
+		"that handlers and requests stall whenever all these subscribers have a message")
+	SecondSubscription = refusal("second-subscription",
+		"Inbox has a second subscription of a consumer to a topic, and each event goes to only one of them",
+		"give both handlers new consumer names, as docs/renaming.md describes, or keep one and use WithConcurrency",
+		"that each event reaches only one of the handlers")
 	UnconfirmedPublisher = refusal("unconfirmed-publisher",
 		"Inbox found watermill-amqp's publisher without confirmations, which reports dropped messages as sent",
 		"set Publish.ConfirmDelivery to true, and leave Publish.Transactional false",

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Workers are the subscribers of one inbox. It is safe for concurrent use.
@@ -17,7 +19,8 @@ type Workers struct {
 	mu            sync.Mutex
 	subscribers   map[*subscriber]int // the number of running subscriptions of each subscriber
 	subscriptions map[*subscription]struct{}
-	endWatch      func() // stops the watch and waits for it; nil without subscriptions
+	serving       map[identity.Key]*subscription // by queue, see serve
+	endWatch      func()                         // stops the watch and waits for it; nil without subscriptions
 }
 
 // New returns Workers without any subscriber.
@@ -26,6 +29,7 @@ func New(host Host) *Workers {
 		host:          host,
 		subscribers:   make(map[*subscriber]int),
 		subscriptions: make(map[*subscription]struct{}),
+		serving:       make(map[identity.Key]*subscription),
 	}
 }
 
@@ -110,17 +114,34 @@ func (w *Workers) areIdle() bool {
 	return true
 }
 
-// start adds a subscription, and reports whether another running subscription has the same queue. With the first
-// subscription, the watch begins.
-func (w *Workers) start(s *subscription) (shared bool) {
+// serve makes a subscription the only one of its queue, until it ends. It returns true instead if the queue has another.
+func (w *Workers) serve(s *subscription) (isShared bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	for other := range w.subscriptions {
-		if other.queue == s.queue && !other.life.isEnding() {
-			shared = true
-		}
+	// A handler that replaces another may subscribe right after Handler.Stop, before the old lifetime has noticed that.
+	if other := w.serving[s.queue]; other != nil && !other.life.isEnding() && other.life.subscribing.Err() == nil {
+		return true
 	}
+
+	w.serving[s.queue] = s
+
+	context.AfterFunc(s.life.receiving, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+
+		if w.serving[s.queue] == s {
+			delete(w.serving, s.queue)
+		}
+	})
+
+	return false
+}
+
+// start adds a subscription. With the first subscription, the watch begins.
+func (w *Workers) start(s *subscription) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
 	w.subscriptions[s] = struct{}{}
 
@@ -135,8 +156,6 @@ func (w *Workers) start(s *subscription) (shared bool) {
 			watching.Wait()
 		}
 	}
-
-	return shared
 }
 
 // stop removes a subscription. The watch ends with the last subscription.

@@ -12,15 +12,20 @@ import (
 
 // SkipsConfirmations reports whether pub is watermill-amqp's publisher without Publish.ConfirmDelivery.
 func SkipsConfirmations(pub message.Publisher) bool {
-	confirms := field(client(pub, "-amqp"), "config", "Publish", "ConfirmDelivery")
+	v := innermost[publishing](pub)
 
-	return confirms.Kind() == reflect.Bool && !confirms.Bool()
+	return belongsTo(v, "-amqp") && isFalse(field(v, "config", "Publish", "ConfirmDelivery"))
+}
+
+// LacksConfirmations reports whether pub comes from version 1 of watermill-amqp, which has no such setting.
+func LacksConfirmations(pub message.Publisher) bool {
+	return belongsTo(innermost[publishing](pub), "-amqp/pkg/")
 }
 
 // AcksWholeBatches reports whether sub is watermill-sql's subscriber on a queue, and fetches several rows at once. A
 // queue's offsets adapter acks all fetched rows, even those behind a message that has met the ack deadline or Close.
 func AcksWholeBatches(sub message.Subscriber) bool {
-	config := field(client(sub, "-sql"), "config")
+	config := field(innermost[subscribing](sub), "config")
 	offsets := field(config, "OffsetsAdapter")
 	size := field(config, "SchemaAdapter", "SubscribeBatchSize")
 
@@ -32,9 +37,21 @@ func AcksWholeBatches(sub message.Subscriber) bool {
 // AcksByItself reports whether sub is watermill-nats's subscriber on JetStream, and lets nats.go ack each message when
 // the subscriber stops waiting for it.
 func AcksByItself(sub message.Subscriber) bool {
-	options, known := jetStreamOptionsOf(client(sub, "-nats"))
+	options, known := jetStreamOptionsOf(innermost[subscribing](sub))
 
 	return known && !options.isManual && !options.isOrdered && options.ackPolicy != ackNone
+}
+
+// LosesIdleConsumer reports whether sub comes from watermill-nats's package jetstream, and creates a consumer that is not
+// durable. The server deletes that consumer while a message is held, and the subscriber never notices.
+func LosesIdleConsumer(sub message.Subscriber) bool {
+	v := innermost[subscribing](sub)
+	builder := functionName(field(v, "consumerBuilder"))
+
+	// Inlining changes the name of a closure, but keeps its constructor as a part.
+	isEphemeral := strings.Contains(builder, ".EphemeralConsumer.") || strings.Contains(builder, ".GroupedConsumer.")
+
+	return belongsTo(v, "-nats") && isEphemeral
 }
 
 // Redelivers reports whether sub is one of Watermill's subscribers, with settings under which a message that it has

@@ -1,7 +1,7 @@
 // Package inspect reads the settings that Watermill's router and clients keep in unexported fields, because they have
 // no API for them. It writes none of these fields.
 //
-// Every answer is a fact or "no": a field that another version lacks, or a client inside an unknown wrapper, yields
+// Every answer is a fact or "no": a field that another version lacks, or a wrapper with several clients, yields
 // nothing. tests/watermill/start fails if a supported version has renamed a field.
 package inspect
 

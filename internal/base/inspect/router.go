@@ -12,10 +12,10 @@ import (
 
 // Handler describes a handler of a router, as the user has added it.
 type Handler struct {
-	Name        string
+	Name, Topic string
 	Subscriber  message.Subscriber
 	Publisher   message.Publisher
-	Middlewares []string // their results of [FunctionName], the outermost first
+	Middlewares []string // their results of [MiddlewareName], the outermost first
 }
 
 // OnStart calls check with a router's handlers, and returns its error. It also arranges that the router calls check
@@ -85,6 +85,8 @@ type watcher struct {
 	router reflect.Value
 	check  func([]Handler) error
 	passed map[string]reflect.Value // the handlers of the last successful check, by name
+
+	middlewares []middleware // the router's list only grows
 }
 
 func (w *watcher) checkNew() error {
@@ -104,7 +106,12 @@ func (w *watcher) checkNew() error {
 
 	slices.Sort(added)
 
-	if err := w.check(describe(added, current, middlewaresOf(w.router))); err != nil {
+	for _, m := range middlewaresOf(w.router, len(w.middlewares)) {
+		m.name = MiddlewareName(m.function)
+		w.middlewares = append(w.middlewares, m)
+	}
+
+	if err := w.check(describe(added, current, w.middlewares)); err != nil {
 		return err
 	}
 
@@ -146,11 +153,13 @@ func handlersOf(router reflect.Value) map[string]reflect.Value {
 
 // middleware is an entry in a router's list.
 type middleware struct {
-	function string
+	function message.HandlerMiddleware
+	name     string
 	handler  string // "" if the middleware applies to all handlers
 }
 
-func middlewaresOf(router reflect.Value) (found []middleware) {
+// middlewaresOf returns the entries of a router's list from an index on, without their names.
+func middlewaresOf(router reflect.Value, from int) (found []middleware) {
 	lock := lockOf(router, "middlewaresLock")
 	if lock == nil {
 		return nil
@@ -164,10 +173,11 @@ func middlewaresOf(router reflect.Value) (found []middleware) {
 		return nil
 	}
 
-	for _, entry := range entries.Seq2() {
-		if handler := field(entry, "HandlerName"); handler.Kind() == reflect.String {
-			found = append(found, middleware{functionName(field(entry, "Handler")), handler.String()})
-		}
+	for i := from; i < entries.Len(); i++ {
+		found = append(found, middleware{
+			function: valueOf[message.HandlerMiddleware](rawField(entries.Index(i), "Handler")),
+			handler:  valueOf[string](rawField(entries.Index(i), "HandlerName")),
+		})
 	}
 
 	return found
@@ -179,12 +189,13 @@ func describe(names []string, handlers map[string]reflect.Value, middlewares []m
 	for i, name := range names {
 		h := &described[i]
 		h.Name = name
+		h.Topic = valueOf[string](rawField(handlers[name], "subscribeTopic"))
 		h.Subscriber = valueOf[message.Subscriber](rawField(handlers[name], "subscriber"))
 		h.Publisher = valueOf[message.Publisher](rawField(handlers[name], "publisher"))
 
 		for _, m := range middlewares {
 			if m.handler == "" || m.handler == name {
-				h.Middlewares = append(h.Middlewares, m.function)
+				h.Middlewares = append(h.Middlewares, m.name)
 			}
 		}
 	}

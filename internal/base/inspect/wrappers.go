@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"io"
 	"reflect"
 	"strings"
 
@@ -14,13 +13,13 @@ const (
 	inbox     = "github.com/watermill-inbox/inbox"
 )
 
-// client returns the struct of c if c comes from one of Watermill's modules, such as "-sql". It looks only through the
-// decorators of Watermill itself, because another wrapper may change when messages are acked or sent.
-func client(c io.Closer, module string) reflect.Value {
-	v := field(reflect.ValueOf(c))
+// client returns the struct of sub if sub comes from one of Watermill's modules, such as "-sql". Unlike innermost, it
+// looks only through the decorators of Watermill itself, because another wrapper may change when messages are acked.
+func client(sub message.Subscriber, module string) reflect.Value {
+	v := field(reflect.ValueOf(sub))
 
 	for belongsTo(v, "/message") || belongsTo(v, "/components/") {
-		v = decorated(v)
+		v = wrapped[subscribing](v)
 	}
 
 	if !belongsTo(v, module) {
@@ -28,18 +27,6 @@ func client(c io.Closer, module string) reflect.Value {
 	}
 
 	return v
-}
-
-// decorated returns the subscriber or the publisher in a decorator.
-func decorated(decorator reflect.Value) reflect.Value {
-	for i := range decorator.NumField() {
-		switch inner := decorator.Field(i); inner.Type() {
-		case reflect.TypeFor[message.Subscriber](), reflect.TypeFor[message.Publisher]():
-			return field(inner)
-		}
-	}
-
-	return reflect.Value{}
 }
 
 // subscribing is a subscriber as a wrapper may declare it, without Close.
@@ -53,36 +40,43 @@ type publishing interface {
 }
 
 // innermost returns the struct behind all wrappers that have exactly one client with the methods of Role. It stops at
-// one of Watermill's Pub/Subs, and at the inbox's own clients.
+// one of Watermill's Pub/Subs, and at the inbox's own clients. For any other client, the result is invalid.
 func innermost[Role any](c Role) reflect.Value {
 	const maxWrappers = 8 // a wrapper may refer to itself
 
-	role, v := reflect.TypeFor[Role](), field(reflect.ValueOf(c))
+	v := field(reflect.ValueOf(c))
 
 	for range maxWrappers {
 		if v.Kind() != reflect.Struct || belongsTo(v, "-") || belongsTo(v, "/pubsub/") || isOfInbox(v) {
 			break
 		}
 
-		var clients []reflect.Value
-
-		for i := range v.NumField() {
-			declared := v.Field(i).Type()
-
-			isClient := declared.Implements(role) || reflect.PointerTo(declared).Implements(role)
-			if isClient && field(v.Field(i)).IsValid() {
-				clients = append(clients, field(v.Field(i)))
-			}
-		}
-
-		if len(clients) != 1 {
-			break
-		}
-
-		v = clients[0]
+		v = wrapped[Role](v)
 	}
 
 	return v
+}
+
+// wrapped returns the only client of a wrapper. The result is invalid if the wrapper has none, or several.
+func wrapped[Role any](wrapper reflect.Value) (only reflect.Value) {
+	role := reflect.TypeFor[Role]()
+
+	for i := range wrapper.NumField() {
+		declared := wrapper.Field(i).Type()
+
+		isClient := declared.Implements(role) || reflect.PointerTo(declared).Implements(role)
+		if !isClient || !field(wrapper.Field(i)).IsValid() {
+			continue
+		}
+
+		if only.IsValid() {
+			return reflect.Value{}
+		}
+
+		only = field(wrapper.Field(i))
+	}
+
+	return only
 }
 
 func belongsTo(v reflect.Value, path string) bool {

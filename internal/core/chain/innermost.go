@@ -12,23 +12,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
-// AddInnermost keeps [Innermost] behind all other middlewares of a router's handlers. A handler that is added to the
-// running router gets its own middlewares last, so Innermost is then added once more. Only a plugin may call AddInnermost.
-func AddInnermost(r *message.Router) {
-	inspect.AddMiddleware(r, Innermost)
-
+// KeepInnermost is called before handlers start. A handler that is added to a running router gets its own middlewares
+// behind [Innermost], so the router then needs Innermost once more.
+func KeepInnermost(r *message.Router, handlers []inspect.Handler) {
 	name := inspect.FunctionName(Innermost)
 	lacksIt := func(h inspect.Handler) bool {
 		return len(h.Middlewares) > 0 && h.Middlewares[len(h.Middlewares)-1] != name
 	}
 
-	_ = inspect.OnStart(r, func(handlers []inspect.Handler) error { // which never fails
-		if slices.ContainsFunc(handlers, lacksIt) {
-			inspect.AddMiddleware(r, Innermost)
-		}
-
-		return nil
-	})
+	if slices.ContainsFunc(handlers, lacksIt) {
+		inspect.AddMiddleware(r, Innermost)
+	}
 }
 
 // Innermost is the middleware that sees each call of a handler. A router may have it many times, so it does not wrap

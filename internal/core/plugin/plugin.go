@@ -34,8 +34,9 @@ type Routers struct {
 	running map[*router]bool
 }
 
-// Add attaches the plugin to a router whose handlers have not started.
-func (rs *Routers) Add(r *message.Router) {
+// Add attaches the plugin to a router whose handlers have not started. The result must get all handlers before they
+// start. Later, the router's decorators may hide their subscribers.
+func (rs *Routers) Add(r *message.Router) (noteHandlers func([]inspect.Handler)) {
 	rs.inUse.Store(true)
 
 	followed := &router{
@@ -45,11 +46,12 @@ func (rs *Routers) Add(r *message.Router) {
 		unassigned:    make(map[string]int),
 		subscribers:   make(map[string]msgstate.Subscriber),
 	}
-	_ = inspect.OnStart(r, followed.inspectSubscribers) // which never fails
 
 	r.AddSubscriberDecorators(func(sub message.Subscriber) (message.Subscriber, error) {
 		return subscriber{sub, followed}, nil
 	})
+
+	return followed.inspectSubscribers
 }
 
 // InUse reports whether any router has ever had the plugin.

@@ -39,8 +39,7 @@ type subscription struct {
 	handler string // "" until the first message
 }
 
-// inspectSubscribers runs before handlers start. Later, the router's decorators may hide their subscribers.
-func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
+func (r *router) inspectSubscribers(handlers []inspect.Handler) {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
 
@@ -51,8 +50,6 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) error {
 			Forgets:          inspect.Forgets(h.Subscriber),
 		}
 	}
-
-	return nil
 }
 
 func (r *router) subscriberOf(s *subscription) msgstate.Subscriber {

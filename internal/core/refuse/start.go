@@ -1,6 +1,7 @@
 package refuse
 
 import (
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,6 +25,7 @@ const (
 // logs it, because `go router.Run(ctx)` drops the error.
 type Start struct {
 	Advice *advice.Log
+	Pool   *sql.DB // of the inbox
 	// IsExcluded reports whether the inbox passes the messages of a handler through.
 	IsExcluded func(handler string) bool
 	// Dispatches reports whether sub is a subscriber of the inbox, and whether its handler has a transaction of its own
@@ -32,8 +34,10 @@ type Start struct {
 	// HasOutbox says that returned messages go to an outbox instead of the router's publisher.
 	HasOutbox bool
 
-	// The function names of inbox.Middleware, and of inbox.PlainOnly around that middleware.
-	Middleware, PlainMiddleware string
+	// PlainMiddleware is the function name of inbox.PlainOnly around inbox.Middleware.
+	PlainMiddleware string
+
+	holders holders
 }
 
 // Subscriber checks the broker's subscriber of a handler.
@@ -41,6 +45,8 @@ func (s *Start) Subscriber(handler string, sub message.Subscriber) error {
 	switch {
 	case inspect.AcksByItself(sub):
 		return s.refuse(advice.AutomaticAck, "handler", handler)
+	case inspect.LosesIdleConsumer(sub):
+		return s.refuse(advice.EphemeralConsumer, "handler", handler)
 	case inspect.AcksWholeBatches(sub):
 		return s.refuse(advice.BatchedQueue, "handler", handler)
 	default:
@@ -48,32 +54,49 @@ func (s *Start) Subscriber(handler string, sub message.Subscriber) error {
 	}
 }
 
+// SecondSubscription is called for a consumer that already has a subscription to the topic.
+func (s *Start) SecondSubscription(consumer string) error {
+	return s.refuse(advice.SecondSubscription, "consumer", consumer)
+}
+
 // Publisher checks the broker's publisher inside an inbox.Publisher.
 func (s *Start) Publisher(name string, pub message.Publisher) error {
-	if !inspect.SkipsConfirmations(pub) {
-		return nil
-	}
-
-	return s.refuse(advice.UnconfirmedPublisher, "publisher", name)
+	return s.publisher("publisher", name, pub)
 }
 
 // HandlerPublisher checks the publisher of a handler's returned messages.
 func (s *Start) HandlerPublisher(handler string, pub message.Publisher) error {
-	if s.HasOutbox || s.IsExcluded(handler) || !inspect.SkipsConfirmations(pub) {
+	if s.HasOutbox || s.IsExcluded(handler) {
 		return nil
 	}
 
-	return s.refuse(advice.UnconfirmedPublisher, "handler", handler)
+	return s.publisher("handler", handler, pub)
 }
 
-// Router checks each handler that runs under the inbox before the router starts it. A plugin of the router calls it. If
-// the settings are sound, claim gets the names of the new handlers that have no subscriber of the inbox, and may refuse
-// them too.
-func (s *Start) Router(r *message.Router, claim func(handlers []string) error) error {
-	return inspect.OnStart(r, func(handlers []inspect.Handler) error {
+func (s *Start) publisher(kind, name string, pub message.Publisher) error {
+	rule := advice.UnconfirmedPublisher
+
+	switch {
+	case inspect.LacksConfirmations(pub):
+		rule.Fix = "upgrade to watermill-amqp/v3, " + rule.Fix
+	case !inspect.SkipsConfirmations(pub):
+		return nil
+	}
+
+	return s.refuse(rule, kind, name)
+}
+
+// Router returns the check for a router's handlers that are about to start. A plugin of the router calls it. If the
+// settings of the handlers under the inbox are sound, claim gets the names of those that have no subscriber of the inbox,
+// and may refuse them too.
+func (s *Start) Router(r *message.Router, claim func(handlers []string) error) func([]inspect.Handler) error {
+	expect := s.countSubscriptions(r)
+
+	return func(handlers []inspect.Handler) error {
 		var (
 			errs  []error
-			plain []string
+			plain []inspect.Handler
+			names []string
 		)
 
 		for _, h := range handlers {
@@ -85,13 +108,18 @@ func (s *Start) Router(r *message.Router, claim func(handlers []string) error) e
 			errs = append(errs, s.handler(h, outside))
 
 			if stores, _ := s.Dispatches(h.Subscriber); !stores {
-				plain = append(plain, h.Name)
+				plain = append(plain, h)
+				names = append(names, h.Name)
 			}
 		}
 
 		err := errors.Join(errs...)
 		if err == nil {
-			err = claim(plain)
+			err = claim(names)
+		}
+
+		if err == nil {
+			err = expect(plain)
 		}
 
 		if err != nil {
@@ -99,7 +127,7 @@ func (s *Start) Router(r *message.Router, claim func(handlers []string) error) e
 		}
 
 		return nil
-	})
+	}
 }
 
 func (s *Start) handler(h inspect.Handler, outside []string) error {
@@ -121,7 +149,7 @@ func (s *Start) middlewaresOutside(h inspect.Handler) (outside []string, isUnder
 	stores, isWrapped := s.Dispatches(h.Subscriber)
 
 	position := slices.IndexFunc(h.Middlewares, func(name string) bool {
-		return name == s.Middleware || (name == s.PlainMiddleware && !stores)
+		return name == inspect.InboxMiddleware || (name == s.PlainMiddleware && !stores)
 	})
 
 	switch {
