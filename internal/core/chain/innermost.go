@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
 // KeepInnermost is called before handlers start. A handler that is added to a running router gets its own middlewares
@@ -55,10 +56,12 @@ type observerKey struct{}
 
 var errPanicked = errors.New("inbox: the handler has panicked")
 
-// failedCall is a call of the handler whose work is not undone.
+// failedCall is a call of the handler that no rollback has undone.
 type failedCall struct {
 	payload []byte
 	err     error
+	hasWork bool
+	before  process.Mark
 }
 
 // callUnlessFailed calls a handler inside the transaction. If a middleware repeats a failed call whose work was not
@@ -70,22 +73,26 @@ func (o *observer) callUnlessFailed(h message.HandlerFunc, msg *message.Message)
 	}
 
 	if failure := o.failure.Load(); failure != nil && bytes.Equal(failure.payload, msg.Payload) {
-		o.abort(failure.err)
+		if failure.hasWork {
+			o.abort(failure.err)
 
-		return nil, failure.err
+			return nil, failure.err
+		}
+
+		o.member.ReturnTo(failure.before)
 	}
 
 	var outputs []*message.Message
 
-	err := errPanicked
+	before, err := o.member.Mark(), errPanicked
 
 	defer func() {
 		switch {
 		case err == nil:
 			o.hasSucceeded.Store(true)
 			o.failure.Store(nil)
-		case o.member.HasWork() && !o.hasSucceeded.Load():
-			o.failure.Store(&failedCall{payload: bytes.Clone(msg.Payload), err: err})
+		case !o.hasSucceeded.Load():
+			o.failure.Store(&failedCall{payload: bytes.Clone(msg.Payload), err: err, hasWork: o.member.HasWork(), before: before})
 		}
 	}()
 

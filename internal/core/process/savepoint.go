@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
 // Two features undo a part of a handler's work, while its transaction continues: inbox.InTx inside a handler uses
@@ -59,25 +61,39 @@ func (m *Member) Checkpoint(level int) (restore func() error, err error) {
 		return nil, err
 	}
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	registered := len(m.afterCommit)
-	published := len(m.kept.publications)
-	onceNames := maps.Clone(m.onceNames)
+	mark := m.Mark()
 
 	return func() error {
 		if err := rollBack(); err != nil {
 			return err
 		}
 
-		m.mu.Lock()
-		defer m.mu.Unlock()
-
-		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
-		m.onceNames = onceNames
-		m.truncateKept(published)
+		m.ReturnTo(mark)
 
 		return nil
 	}, nil
+}
+
+// Mark is the state of a handler's work outside the database.
+type Mark struct {
+	registered, published int
+	onceNames             attempt.Names
+}
+
+// Mark returns the current state, for [Member.ReturnTo].
+func (m *Member) Mark() Mark {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return Mark{registered: len(m.afterCommit), published: len(m.kept.publications), onceNames: maps.Clone(m.onceNames)}
+}
+
+// ReturnTo drops the messages, AfterCommit functions and Once names that were added since the mark.
+func (m *Member) ReturnTo(mark Mark) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.afterCommit = m.afterCommit[:min(mark.registered, len(m.afterCommit))]
+	m.onceNames = mark.onceNames
+	m.truncateKept(mark.published)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -167,4 +168,26 @@ func TestANackInARunThatTheInboxRepeats(t *testing.T) {
 			db.AwaitEmptyQueue(t)
 		})
 	}
+}
+
+func TestARetryInsideDropsTheCallbacksOfTheFailedCall(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "after an UPDATE of no row", func(t *testing.T, db *testdb.DB) {
+		var mails atomic.Int32
+
+		s := newService(t, db)
+		s.start(t, func(msg *message.Message) error {
+			inbox.AfterCommit(msg.Context(), func(context.Context) { mails.Add(1) })
+
+			if s.calls.Load() == 1 {
+				return cmp.Or(s.updateNoRow(msg.Context()), errInvalid)
+			}
+
+			return s.charge(msg)
+		}, s.Inbox.Middleware, middleware.Timeout(require.Patience), retry)
+
+		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
+		require.Equal(t, "mails", mails.Load(), 1)
+	})
 }
