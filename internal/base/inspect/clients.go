@@ -68,6 +68,14 @@ func LimitsDeliveries(sub message.Subscriber) bool {
 	return known && options.maxDeliver > 0
 }
 
+// BindsConsumer reports whether sub reads a JetStream consumer whose settings it does not show.
+func BindsConsumer(sub message.Subscriber) bool {
+	v := innermost[subscribing](sub)
+	options, _ := jetStreamOptionsOf(v)
+
+	return options.isBound || belongsTo(v, "-nats") && field(v, "consumerBuilder").IsValid()
+}
+
 // Forgets returns from when on sub would not deliver an unacked message again. It looks through a service's own
 // wrappers, because a wrapper has no other copy either.
 func Forgets(sub message.Subscriber) msgstate.Forgetting {

@@ -8,9 +8,10 @@ import (
 
 // Subscriber is what the plugin has read from a subscriber's settings. A zero field may also mean that it is unknown.
 type Subscriber struct {
-	Redelivers       bool // a cancelled message comes again
-	LimitsDeliveries bool // each ack deadline uses up one of a message's deliveries
-	Forgets          Forgetting
+	Redelivers         bool // a cancelled message comes again
+	LimitsDeliveries   bool // each ack deadline uses up one of a message's deliveries
+	MayLimitDeliveries bool // the same, or the consumer's settings are on the server
+	Forgets            Forgetting
 
 	// RouterStops reports whether the handler's whole router is stopping, and not only the handler. It is nil without
 	// the plugin.

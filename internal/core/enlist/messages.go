@@ -61,7 +61,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) (publish.Keeper, er
 //	is a request or an error reply, or comes from inbox.Once        at once, as it would go with the context
 //	belongs to a program that has waived publish-without-context    at once
 //	belongs to a program that has waived write-without-context      is refused: a retry may find its rows, and not publish
-//	follows a write or a kept message, or the attempt cannot commit  joins the transaction
+//	follows a write or a kept message, or the inbox has failed it   joins the transaction
 //	is a copy of the handled event                                  is refused: its consumer would skip it
 //	is any other                                                    at once: the handler may keep its state elsewhere
 func (m *Messages) routeWithoutContext(msg *message.Message) (publish.Keeper, error) {
@@ -78,8 +78,11 @@ func (m *Messages) routeWithoutContext(msg *message.Message) (publish.Keeper, er
 	member := process.MemberAt(position)
 	hasWritesOutside := m.Advice.Waives(advice.WriteWithoutContext)
 
+	// Without the inbox, the handler would have met a statement's timeout too, so it may report that failure.
+	isVoid := caller.Session.IsDoomed() && caller.Session.Timeout() == nil
+
 	switch {
-	case !hasWritesOutside && (member.HasWork() || caller.Session.IsDoomed()):
+	case !hasWritesOutside && (member.HasWork() || isVoid):
 		member.NoteJoined(caller.Path)
 
 		return m.routeInTx(msg, position, process.UseMemberAt(position)), nil
@@ -100,6 +103,8 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *
 	case p.Step != nil, publish.IsErrorReply(msg):
 		// These messages must go out even if the attempt fails. The next attempt skips a finished step of inbox.Once,
 		// and so would not publish its messages again. An error reply reports the failure itself.
+		return nil
+	case member.Open() && member.WorksOnlyOutside(): // the next attempt may find the rows, and not publish
 		return nil
 	case member.Open() && publish.IsNewRequest(msg, member.Call.Message): // the handler waits for the reply
 		m.Advice.Warn(advice.EarlyRequest, member.Call.Event.Consumer)

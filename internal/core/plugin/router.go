@@ -45,9 +45,10 @@ func (r *router) inspectSubscribers(handlers []inspect.Handler) {
 
 	for _, h := range handlers {
 		r.subscribers[h.Name] = msgstate.Subscriber{
-			Redelivers:       inspect.Redelivers(h.Subscriber),
-			LimitsDeliveries: inspect.LimitsDeliveries(h.Subscriber),
-			Forgets:          inspect.Forgets(h.Subscriber),
+			Redelivers:         inspect.Redelivers(h.Subscriber),
+			LimitsDeliveries:   inspect.LimitsDeliveries(h.Subscriber),
+			MayLimitDeliveries: inspect.LimitsDeliveries(h.Subscriber) || inspect.BindsConsumer(h.Subscriber),
+			Forgets:            inspect.Forgets(h.Subscriber),
 		}
 	}
 }

@@ -21,6 +21,7 @@ func (m *Member) Refuse(mistake advice.Mistake) error {
 	}
 
 	if m.Call.mayNotReturn() && refuse.Tolerate(m.transaction.p.Advice, mistake, m.Call.Event.Event) {
+		m.hasWorkOutside.Store(true)
 		m.transaction.Session.GuardStatements() // a repetition that only adds the guards would do this work twice
 
 		return nil
@@ -62,6 +63,9 @@ func (c *Call) mayNotReturn() bool {
 	return forgets != msgstate.Never && forgets != msgstate.InProcess && !c.IsDispatched()
 }
 
+// WorksOnlyOutside reports whether all the handler's work so far has missed the transaction, and survives a rollback.
+func (m *Member) WorksOnlyOutside() bool { return m.hasWorkOutside.Load() && !m.HasWork() }
+
 // IsRefused reports whether the inbox has refused something in the handler's call.
 func (m *Member) IsRefused() bool { return m.refusal.Load() != nil }
 
@@ -95,7 +99,7 @@ func (c *Call) forPauses() refuse.Call {
 	}
 
 	// An event that may be good waits for other events only if the wait can neither lose it nor use up its deliveries.
-	call.Limited = msgstate.SubscriberOf(c.Context).LimitsDeliveries
+	call.Limited = msgstate.SubscriberOf(c.Context).MayLimitDeliveries
 	if !call.Limited && !c.mayNotReturn() && c.isFromRouter() {
 		call.Consumer = c.Event.Consumer
 	}
@@ -114,7 +118,7 @@ func (p *Processor) runBetweenPauses(c *Call) attempt.Result {
 
 			return result
 		case !c.awaitPause(paused):
-			return attempt.Failure(c.leavePause(paused))
+			return attempt.Failure(p.leavePause(c, paused))
 		}
 	}
 }
@@ -151,13 +155,17 @@ func (c *Call) awaitPause(paused *refuse.Paused) bool {
 }
 
 // leavePause returns the error of a call that has not reached its handler. An event that has only waited for other
-// events is nacked, which keeps it out of the poison queue.
-func (c *Call) leavePause(paused *refuse.Paused) error {
+// events is nacked, which keeps it out of the poison queue. It does not wait again, because its broker may limit the
+// deliveries, as a quorum queue of RabbitMQ does.
+func (p *Processor) leavePause(c *Call, paused *refuse.Paused) error {
 	if paused.IsOwn {
 		return paused.Refusal
 	}
 
-	if poison.CanNack(c.Context, c.Message) || msgstate.IsReceived(c.Context, c.Message) && !c.isOnlyCopy {
+	p.Pauses.Exempt(c.Event.Key)
+
+	wouldReturn := !c.isOnlyCopy || msgstate.SubscriptionOf(c.Context).Err() == nil
+	if poison.CanNack(c.Context, c.Message) || msgstate.IsReceived(c.Context, c.Message) && wouldReturn {
 		c.Message.Nack()
 		rememberNack(c.Message)
 	}

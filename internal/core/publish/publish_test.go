@@ -82,7 +82,7 @@ func publishAll(ctx context.Context, ps *publish.Publishers, kept []wire.Publica
 	failed := make(publish.Failures)
 
 	for _, p := range kept {
-		staying, failure := ps.PublishKept(ctx, identity.Event{}, p, 0, failed, false)
+		staying, failure := ps.PublishKept(ctx, identity.Event{}, p, 0, failed, nil)
 		if err = errors.Join(err, failure); staying != nil {
 			left = append(left, *staying)
 		}

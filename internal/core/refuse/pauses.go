@@ -165,6 +165,9 @@ func (p *pause) note(c Call, err error, firstPause int, length time.Duration) {
 	}
 }
 
+// Exempt keeps an event from waiting for other events again.
+func (ps *Pauses) Exempt(key identity.Key) { ps.add(subject{event: key}) }
+
 // ForgetEvent ends the pause of an event whose call has ended without a refusal.
 func (ps *Pauses) ForgetEvent(key identity.Key) { ps.forget(subject{event: key}) }
 

@@ -54,6 +54,24 @@ func onJetStream(options ...natsgo.SubOpt) client {
 	return onNATS(nats.JetStreamConfig{AutoProvision: true, SubscribeOptions: append(options, natsgo.ManualAck())}, 0)
 }
 
+// provision creates a stream and its consumer, as an operator does.
+func provision(t *testing.T, stream string, consumer *natsgo.ConsumerConfig) {
+	t.Helper()
+
+	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	js, err := conn.JetStream()
+	require.OK(t, err)
+
+	_, err = js.AddStream(&natsgo.StreamConfig{Name: stream, Subjects: []string{stream}})
+	require.OK(t, err)
+
+	_, err = js.AddConsumer(stream, consumer)
+	require.OK(t, err)
+}
+
 var onCoreNATS = onNATS(nats.JetStreamConfig{Disabled: true}, 0)
 
 func onRabbitMQ(change func(*amqp.Config)) client {

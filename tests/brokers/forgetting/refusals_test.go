@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/jackc/pgx/v5"
@@ -105,6 +107,14 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 
 			return errors.Join(err, mark(s, tx), tx.Commit())
 		}, 0, 2},
+		"with what it has read after a write": {testdb.All, func(ctx context.Context, s *service) error {
+			var last string
+
+			err := cmp.Or(s.Write(ctx, "later"), s.Inbox.DB().QueryRow("SELECT max(event) FROM "+s.Table("effects")).Scan(&last))
+			_, markErr := s.Inbox.DB().Exec(s.Bind("UPDATE "+s.Table("effects")+" SET note = 'paid' WHERE event <= $1"), last)
+
+			return cmp.Or(err, markErr)
+		}, 0, 2},
 		"after a locking read": {testdb.Servers, func(ctx context.Context, s *service) error {
 			err := s.Inbox.DB().QueryRowContext(ctx, "SELECT event FROM "+s.Table("effects")+" FOR UPDATE").Scan(new(string))
 
@@ -129,13 +139,15 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 				var marked int
 
 				err := cmp.Or(c.work(msg.Context(), s), s.Inbox.DB().QueryRow(countMarked).Scan(&marked))
-				results <- fmt.Sprint(marked, err)
+				if msg.Context().Err() == nil { // on MySQL, the inbox repeats a handler that needs another isolation level
+					results <- fmt.Sprint(marked, err)
+				}
 
 				return err
 			})
 			s.publish(t, "e1")
 
-			require.Equal(t, "the handler's view", require.Await(t, "the handler", results), fmt.Sprint(c.marked, nil))
+require.Equal(t, "the handler's view", require.Await(t, "the handler", results), fmt.Sprint(c.marked, nil))
 			require.Eventually(t, "the commit", func() bool { return db.Count(t, "inbox") == 1 })
 			require.Equal(t, "marked rows", db.Int(t, countMarked), c.marked)
 		})
@@ -147,6 +159,23 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 		s.publish(t, "running")
 
 		db.AwaitEffects(t, "running")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "its message survives a failure too", func(t *testing.T, db *testdb.DB) {
+		s, topic := newService(t, db, onCoreNATS), running.NewPubSub(t)
+		created := running.Collect(t, topic, "created")
+
+		events, err := s.Inbox.Publisher("events", topic)
+		require.OK(t, err)
+
+		s.start(t, func(msg *message.Message) error {
+			err := s.chargeWithoutContext(msg)
+
+			return cmp.Or(err, events.Publish("created", message.NewMessageWithContext(msg.Context(), "c1", nil)), errBusy)
+		})
+		s.publish(t, "e1")
+
+		require.Eventually(t, "the message", func() bool { return len(created()) == 1 })
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "on a pgx pool", func(t *testing.T, db *testdb.DB) {
@@ -197,6 +226,31 @@ func TestARefusalUnderMaxDeliver(t *testing.T) {
 
 		require.Eventually(t, "all poison copies", func() bool { return len(poisoned()) == len(ids) })
 		require.Equal(t, "calls", int(calls.Load()), len(ids))
+	})
+
+	t.Run("keeps no good event waiting if the limit is on the server", func(t *testing.T) {
+		t.Parallel()
+
+		stream := "orders_" + watermill.NewULID()
+		provision(t, stream, &natsgo.ConsumerConfig{Durable: "billing", DeliverSubject: stream + "_in", AckPolicy: natsgo.AckExplicitPolicy, MaxDeliver: 3})
+
+		db := testdb.OpenWithEffects(t, testdb.Default())
+		db.SetDuration(t, "Refusal", time.Hour)
+
+		bound := nats.JetStreamConfig{DurablePrefix: "billing", SubscribeOptions: []natsgo.SubOpt{natsgo.Bind(stream, "billing"), natsgo.ManualAck()}}
+		s := newService(t, db, onNATS(bound, time.Hour))
+		s.topic = stream
+		s.addPoisonQueue(t)
+		s.start(t, func(msg *message.Message) error {
+			if msg.UUID == "good" {
+				return s.Write(msg.Context(), msg.UUID)
+			}
+
+			return s.chargeWithoutContext(msg)
+		})
+		s.publish(t, "r1", "r2", "r3", "good")
+
+		s.AwaitEffects(t, "good")
 	})
 
 	t.Run("leaves a transient failure its deliveries", func(t *testing.T) {

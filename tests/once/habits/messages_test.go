@@ -172,6 +172,19 @@ func TestAnErrorBranchThatPublishesNeedsNoChange(t *testing.T) {
 		}
 	}
 
+	testdb.ForEach(t, testdb.Postgres, "after a query's timeout", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.start(t, func(msg *message.Message) error {
+			ctx, cancel := context.WithTimeout(msg.Context(), 200*time.Millisecond)
+			defer cancel()
+
+			return errors.Join(s.exec(ctx, "SELECT count(*) FROM generate_series(1, 300000000)"), s.announce("failed"))
+		}, inbox.FailuresOnly(s.poisonQueue(t)), s.Inbox.Middleware)
+
+		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
+		require.Equal(t, "messages", s.sent.list(), []string{"failed", "poison"})
+	})
+
 	testdb.ForEachDialect(t, "if it publishes first, and then goes on after a rejected INSERT", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		s.start(t, func(msg *message.Message) error {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -123,6 +125,25 @@ func TestThePauseOfARefusedConsumer(t *testing.T) {
 
 		require.Equal(t, "the events have waited", time.Since(began) >= pause, true)
 		db.RequireOnce(t, ids...)
+	})
+
+	testdb.ForEachDialect(t, "costs a good event one delivery at most, and does not poison it", func(t *testing.T, db *testdb.DB) {
+		s, channel := newService(t, pauseFor(t, db, time.Hour)), gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+		s.router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
+			if msg.UUID == "good" {
+				return s.charge(msg)
+			}
+
+			return s.chargeWithoutContext(msg)
+		}).AddMiddleware(inbox.FailuresOnly(s.poisonQueue(t)), middleware.Timeout(2*time.Second), s.Inbox.Middleware)
+		running.Run(t, s.router)
+
+		for _, id := range []string{"r1", "r2", "r3", "good"} {
+			running.Publish(t, channel, "orders", message.NewMessage(id, nil))
+		}
+
+		db.RequireOnce(t, "good")
+		require.Equal(t, "poison copies", len(s.sent.list()), 3)
 	})
 
 	testdb.ForEachDialect(t, "does not begin while other events succeed", func(t *testing.T, db *testdb.DB) {
