@@ -21,7 +21,7 @@ func (s *subscription) ackStored(a queue.Arrival) {
 			a.Fingerprint = store.FingerprintOfMessage(msg)
 		}
 
-		s.ack(msg, a.Event, a.Fingerprint.Differs(a.Recorded))
+		s.ack(msg, a.Event, a.Fingerprint.Collides(msg, a.Recorded))
 	}
 }
 

@@ -153,7 +153,7 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 		s.backlogs.wakeAll()
 	}
 
-	collides := d.Event.Fingerprint.Differs(arrivals[0].Recorded)
+	collides := d.Event.Fingerprint.Collides(d.arrived, arrivals[0].Recorded)
 
 	return stored[0], d.NoteStored(claim, collides)
 }

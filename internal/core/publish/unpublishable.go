@@ -15,7 +15,7 @@ var ErrRefused = errors.New("the broker refuses the message as too large or inva
 // WasRefused reports whether the stored text of an error has [ErrRefused].
 func WasRefused(lastError string) bool { return strings.Contains(lastError, ErrRefused.Error()) }
 
-// refusals matches the errors with which Kafka, RabbitMQ, NATS and their clients refuse a message. Only their texts
+// refusals matches the errors with which Kafka, RabbitMQ, NATS, SQS and their clients refuse a message. Only their texts
 // identify them: several have no code, and the core links no broker's client. An error that does not match counts as an
 // outage, which costs only time. tests/brokers/{retries,poisoning} check the expression against real brokers.
 var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
@@ -24,6 +24,7 @@ var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`maximum payload exceeded`,
 	`^nats: message could not decode headers`, // a metadata key is not a valid header name
 	`record has failed the validation`,
+	`^api error Invalid(ParameterValue|MessageContents):`, `^InvalidMessageContents:`, // SQS
 }, "|"))
 
 // markRefusal adds [ErrRefused] to a publisher's error if that applies.
