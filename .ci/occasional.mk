@@ -129,7 +129,7 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 
 .PHONY: test_stacks
 test_stacks: $(SERVERS) $(LINT) ## Test and lint the module with further drivers and data layers
-	@cd tests/stacks && export GOWORK=off && ../../$(SERVERS) -with postgres,mariadb -- $(GO_TEST) $(NO_DEBUG) ./... && \
+	@cd tests/stacks && export GOWORK=off && ../../$(SERVERS) -with postgres,mariadb,rabbitmq -- $(GO_TEST) $(NO_DEBUG) ./... && \
 		GOFLAGS="$(NO_DEBUG)" ../../$(LINT) run --allow-parallel-runners ./...
 
 .PHONY: test_bucket

@@ -49,13 +49,17 @@ func TestACallInAShutdown(t *testing.T) {
 	}
 }
 
-// Without ManualAck, nats.go acks the message at its deadline. The wrapper hides that from the refusal at the start.
+// Without ManualAck, nats.go acks the message at its deadline. A wrapper with two clients hides that from the refusal at the start.
 func TestAFinishedHandlerCommitsIfNoRedeliveryIsCertain(t *testing.T) {
 	t.Parallel()
 
 	for name, subscribe := range map[string]func(t *testing.T, s *service) message.Subscriber{
 		"a wrapped subscriber that acks by itself": func(t *testing.T, s *service) message.Subscriber {
-			return struct{ message.Subscriber }{fillStream(t, s)()}
+			return struct {
+				message.Subscriber
+
+				Fallback message.Subscriber
+			}{fillStream(t, s)(), running.NewBroker()}
 		},
 		"the last delivery of MaxDeliver": func(t *testing.T, s *service) message.Subscriber {
 			return fillStream(t, s, nats.ManualAck(), nats.MaxDeliver(1))()

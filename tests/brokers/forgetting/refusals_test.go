@@ -147,7 +147,7 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 			})
 			s.publish(t, "e1")
 
-require.Equal(t, "the handler's view", require.Await(t, "the handler", results), fmt.Sprint(c.marked, nil))
+			require.Equal(t, "the handler's view", require.Await(t, "the handler", results), fmt.Sprint(c.marked, nil))
 			require.Eventually(t, "the commit", func() bool { return db.Count(t, "inbox") == 1 })
 			require.Equal(t, "marked rows", db.Int(t, countMarked), c.marked)
 		})

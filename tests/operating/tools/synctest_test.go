@@ -23,10 +23,6 @@ func failAnEvent(t *testing.T, backoff time.Duration) *atomic.Int32 {
 	db := testdb.Open(t, testdb.SQLite)
 	db.SetDuration(t, "Poll", backoff)
 
-	// A second connection could wait for SQLite's lock on a bubble's clock. That clock stands still while another of the
-	// inbox's writes waits for their mutex, so the bubble would hang.
-	db.SetMaxOpenConns(1)
-
 	attempts, orders, router := new(atomic.Int32), running.NewBroker(), running.NewRouter(t)
 
 	_, err := fixture.New(t, db).Inbox.AddConsumerHandler(router, "billing", "orders", orders, func(*message.Message) error {

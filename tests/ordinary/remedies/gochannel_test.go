@@ -1,6 +1,7 @@
 package remedies_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -25,13 +26,6 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:    "a stop after a burst",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Set `BlockPublishUntilSubscriberAck`, and stop the web server before the router."},
-		run:     stopAfterABurst,
-		problem: "all chains are complete: false",
-		want:    "all chains are complete: true",
-	}, {
 		name:    "a request's transaction on SQLite",
 		page:    "docs/rare-cases.md",
 		quotes:  []string{"Publish after that transaction's commit."},
@@ -48,20 +42,6 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 		problem: "Publish returns: false",
 		want:    "Publish returns: true",
 	}, {
-		name:    "a handler that publishes to its own topic",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Such a service needs a broker, so leave the setting off."},
-		run:     topicCycle{"orders"}.run,
-		problem: "Publish returns: false",
-		want:    "Publish returns: true",
-	}, {
-		name:    "a saga",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"whose message leads back to an earlier topic"},
-		run:     topicCycle{"orders", "events"}.run,
-		problem: "Publish returns: false",
-		want:    "Publish returns: true",
-	}, {
 		name:    "publishing only when the router runs",
 		page:    "docs/rare-cases.md",
 		quotes:  []string{"only after `<-router.Running()`"},
@@ -69,37 +49,34 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 		problem: "map[]",
 		want:    "map[0:1]",
 	}, {
-		name:    "a broker for the messages of Subscriber",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"**a stop can lose their messages despite the setting**. Publish these messages to a broker."},
-		run:     stopBehindStoredMessages{}.run,
-		problem: "messages are lost: true",
-		want:    "messages are lost: false",
+		name:   "the messages of Subscriber",
+		page:   "docs/outputs.md",
+		quotes: []string{"Messages for a GoChannel stay saved until the next start."},
+		run:    stopBehindStoredMessages{}.run,
+		want:   "messages are lost: false",
 	}, {
-		name:    "a broker for the messages of AddHandler's retries",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"or for a retry under `AddHandler`"},
-		run:     stopBehindStoredMessages{isRetry: true}.run,
-		problem: "messages are lost: true",
-		want:    "messages are lost: false",
-	}})
-
-	follow(t, []remedy{{
-		name:    "a handler that keeps failing",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Add a poison queue, which ends that wait."},
-		run:     publishToAFailingHandler,
-		problem: "Publish returns: false",
-		want:    "Publish returns: true",
+		name:   "the messages of AddHandler's retries",
+		page:   "docs/rare-cases.md",
+		quotes: []string{"What these handlers publish through `ib.Publisher` stays saved."},
+		run:    stopBehindStoredMessages{isRetry: true}.run,
+		want:   "messages are lost: false",
+	}, {
+		name:   "in an outage",
+		page:   "docs/rare-cases.md",
+		quotes: []string{"and therefore also for the end of a database outage"},
+		run:    requestInAnOutage,
+		want:   "the stop hangs: true, effects: map[0:1], 0 poisoned",
 	}})
 }
 
 // hangs is how long a test waits for something that the manual says never happens.
 const hangs = time.Second
 
-// openOnGoChannel returns the GoChannel, and the inbox's publisher for it.
-func (s *shop) openOnGoChannel(blocks bool) (*gochannel.GoChannel, message.Publisher) {
-	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: blocks}, nil)
+var blocking = gochannel.Config{BlockPublishUntilSubscriberAck: true}
+
+// openOn returns a GoChannel, and the inbox's publisher for it.
+func (s *shop) openOn(config gochannel.Config) (*gochannel.GoChannel, message.Publisher) {
+	channel := gochannel.NewGoChannel(config, nil)
 
 	s.open()
 
@@ -107,46 +84,6 @@ func (s *shop) openOnGoChannel(blocks bool) (*gochannel.GoChannel, message.Publi
 	require.OK(s.t, err)
 
 	return channel, events
-}
-
-// stopAfterABurst has requests that each start a chain of three handlers.
-func stopAfterABurst(t *testing.T, s *shop) string {
-	const burst = 20
-
-	channel, events := s.openOnGoChannel(s.follows)
-
-	for topic, next := range map[string]string{"placed": "paid", "paid": "shipped", "shipped": ""} {
-		s.router.AddConsumerHandler(topic, topic, channel, func(msg *message.Message) error {
-			<-time.After(20 * time.Millisecond)
-
-			err := s.write(msg.Context(), topic+" "+string(msg.Payload))
-			if err != nil || next == "" {
-				return err
-			}
-
-			return events.Publish(next, message.NewMessageWithContext(msg.Context(), watermill.NewULID(), msg.Payload))
-		})
-	}
-
-	stop := s.run()
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if err := events.Publish("placed", message.NewMessage(watermill.NewULID(), []byte(r.URL.Path))); err != nil {
-			t.Error(err)
-		}
-	}))
-
-	require.OK(t, running.Concurrently(burst, func(i int) error {
-		response, err := server.Client().Get(fmt.Sprint(server.URL, "/", i))
-		if err != nil {
-			return err
-		}
-
-		return response.Body.Close()
-	}))
-	server.Close()
-	stop()
-
-	return fmt.Sprint("all chains are complete: ", len(s.db.Effects(t)) == 3*burst)
 }
 
 // publishOrder reports whether Publish returns. A service that ignores the advice is expected to hang, and ended waits for
@@ -172,11 +109,9 @@ func (s *shop) publishOrder(events message.Publisher) (result string, ended func
 }
 
 func publishFromARequestsTransaction(t *testing.T, s *shop) (result string) {
-	const blocks = true
-
 	deposit := "UPDATE " + s.createLayersAccounts() + " SET balance = balance + 1 WHERE id = 1"
 
-	channel, events := s.openOnGoChannel(blocks)
+	channel, events := s.openOn(blocking)
 	s.router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
 		_, err := s.repo.ExecContext(msg.Context(), deposit)
 
@@ -205,60 +140,9 @@ func publishFromARequestsTransaction(t *testing.T, s *shop) (result string) {
 	return result
 }
 
-// topicCycle has a handler for each topic, which passes order 0 on. The last handler sends order 1 to the first topic.
-type topicCycle []string
-
-func (topics topicCycle) run(t *testing.T, s *shop) string {
-	channel, events := s.openOnGoChannel(!s.follows)
-
-	for i, topic := range topics {
-		s.router.AddConsumerHandler(topic, topic, channel, func(msg *message.Message) error {
-			if numberOf(msg) > 0 {
-				return s.charge(msg)
-			}
-
-			next := newOrder((i + 1) / len(topics))
-			next.SetContext(msg.Context())
-
-			return events.Publish(topics[(i+1)%len(topics)], next)
-		})
-	}
-
-	s.run()
-
-	result, ended := s.publishOrder(events)
-	if s.follows {
-		s.db.AwaitEffects(t, "1")
-	}
-
-	require.OK(t, channel.Close())
-	ended()
-
-	return result
-}
-
-func publishToAFailingHandler(t *testing.T, s *shop) string {
-	const blocks = true
-
-	s.isOrdinary = !s.follows
-
-	channel, events := s.openOnGoChannel(blocks)
-	s.router.AddConsumerHandler("billing", "orders", channel, func(*message.Message) error { return errBadOrder })
-	s.run()
-
-	result, ended := s.publishOrder(events)
-
-	require.OK(t, channel.Close())
-	ended()
-
-	return result
-}
-
 // publishAtTheStart has a careless request that arrives while the router still runs its plugins.
 func publishAtTheStart(t *testing.T, s *shop) string {
-	const blocks = true
-
-	channel, events := s.openOnGoChannel(blocks)
+	channel, events := s.openOn(blocking)
 	s.router.AddConsumerHandler("billing", "orders", channel, s.charge)
 
 	if !s.follows {
@@ -285,17 +169,13 @@ func (c stopBehindStoredMessages) run(t *testing.T, s *shop) string {
 		shipped    atomic.Int32
 	)
 
-	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	channel := gochannel.NewGoChannel(blocking, nil)
 
+	s.expected = []string{"unpublished-outputs"}
 	s.openForSlowHandler(inbox.WithoutHandlers("shipping"))
 
-	events := s.events
-	if !s.follows {
-		var err error
-
-		events, err = s.ib.Publisher("channel", channel)
-		require.OK(t, err)
-	}
+	events, err := s.ib.Publisher("channel", channel)
+	require.OK(t, err)
 
 	bill := func(msg *message.Message) error {
 		paid := message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)
@@ -324,10 +204,50 @@ func (c stopBehindStoredMessages) run(t *testing.T, s *shop) string {
 	}
 
 	s.db.AwaitEffects(t, "0", "1", "2", "3")
-	require.Eventually(t, "the messages", func() bool { return isShipping.Load() || s.broker.distinct("paid") == wave })
+	require.Eventually(t, "the messages", isShipping.Load)
 	stop()
 
 	saved := fixture.CountWaiting(t, s.db)
 
-	return fmt.Sprint("messages are lost: ", int(shipped.Load())+saved+s.broker.distinct("paid") < wave)
+	return fmt.Sprint("messages are lost: ", int(shipped.Load())+saved < wave)
+}
+
+// requestInAnOutage stops the web server before the router.
+func requestInAnOutage(t *testing.T, s *shop) string {
+	channel, events := s.openOn(blocking)
+	s.router.AddConsumerHandler("billing", "orders", channel, s.charge)
+	s.run()
+
+	arrived := make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		close(arrived)
+
+		if err := events.Publish("orders", newOrder(0)); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer server.Close()
+
+	plugIn, answered := s.outage.unplug(), make(chan error, 1)
+
+	go func() {
+		response, err := server.Client().Get(server.URL)
+		if err == nil {
+			err = response.Body.Close()
+		}
+
+		answered <- err
+	}()
+
+	require.Await(t, "the request's arrival", arrived)
+
+	patience, cancel := context.WithTimeout(t.Context(), hangs)
+	defer cancel()
+
+	err := server.Config.Shutdown(patience)
+
+	plugIn()
+	require.OK(t, require.Await(t, "the request", answered))
+
+	return fmt.Sprint("the stop hangs: ", err != nil, ", effects: ", s.db.Effects(t), ", ", s.broker.distinct("poison"), " poisoned")
 }

@@ -44,6 +44,11 @@ func (b *broker) Close() error {
 	return nil
 }
 
+// inMemory passes for a GoChannel.
+type inMemory struct{ *broker }
+
+func (inMemory) String() string { return "gochannel.GoChannel" }
+
 // deliver sends the messages in order, and returns when all are acked.
 func (b *broker) deliver(t *testing.T, messages ...*message.Message) {
 	t.Helper()

@@ -58,6 +58,8 @@ var wirings = []wiring{
 	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck, bareMessages, ackedDrops),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, bareMessages),
 	wire(viaInTx, storeFirst, publishing, bareMessages),
+	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck, onlyCopy),
+	wire(viaMiddleware, ordinary, batching, outputs, onlyCopy),
 }
 
 func TestHistories(t *testing.T) {

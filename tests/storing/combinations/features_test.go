@@ -97,7 +97,7 @@ var allFeatures = []*feature{
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
 	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck, skippedCollisions,
-	bareMessages, ackedDrops,
+	bareMessages, ackedDrops, onlyCopy,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -151,6 +151,8 @@ var (
 	}}
 	// ackedDrops also acks a failure before the write, which follows an UPDATE of no row.
 	ackedDrops = &feature{name: "acked drops", fits: func(w wiring) bool { return w.mode == ordinary && w.has(ownAck) }}
+	// onlyCopy gives the broker the name of a GoChannel. Without an outage or a stop, that changes no result.
+	onlyCopy = &feature{name: "only copy", fits: func(w wiring) bool { return w.mode == ordinary }}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}
 )

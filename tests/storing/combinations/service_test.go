@@ -259,6 +259,10 @@ func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.Ha
 	if s.mode == ordinary {
 		s.broker.postpones = s.countFailure
 
+		if s.has(onlyCopy) {
+			return inMemory{s.broker}, s.Inbox.Middleware(h), nil
+		}
+
 		return s.broker, s.Inbox.Middleware(h), nil
 	}
 

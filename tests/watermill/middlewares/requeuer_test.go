@@ -2,8 +2,10 @@ package middlewares_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/components/requeuer"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // cycle sends failed orders to a poison queue, from which a requeuer on this router publishes them again.
@@ -94,6 +97,30 @@ func TestRequeuer(t *testing.T) {
 		s.db.RequireOnce(t, "e1")
 		s.requireRecorded(t, 1)
 		require.Equal(t, "warnings", len(logger.Captured()[watermill.ErrorLogLevel]), 0)
+	})
+
+	t.Run("passes each delayed copy of an event", func(t *testing.T) {
+		t.Parallel()
+
+		s := newStation(t)
+		s.AddMiddleware(s.db.New(t).Middleware)
+
+		_, err := requeuer.NewRequeuer(requeuer.Config{
+			Subscriber: s.pubsub, SubscribeTopic: "later", Publisher: s.pubsub, Router: s.Router,
+			GeneratePublishTopic: func(requeuer.GeneratePublishTopicParams) (string, error) { return orders, nil },
+		}, watermill.NopLogger{})
+		require.OK(t, err)
+
+		requeued := running.Collect(t, s.pubsub, orders)
+		s.run(t)
+
+		for _, wait := range []time.Duration{time.Second, time.Minute} {
+			later := newOrder("e1")
+			delay.Message(later, delay.For(wait))
+			running.Publish(t, s.pubsub, "later", later)
+		}
+
+		require.Equal(t, "requeued copies", len(requeued()), 2)
 	})
 
 	t.Run("is not confused with a service's handler of the same name", func(t *testing.T) {

@@ -14,12 +14,12 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-func TestAStoppedFanOutLeavesAPoisonCopy(t *testing.T) {
+func TestAStoppedFanOutLosesNoEvent(t *testing.T) {
 	t.Parallel()
 
-	for name, result := range map[string]func(context.Context) error{
-		"the handler returns its context's error": context.Context.Err,
-		"the handler only logs that error":        func(context.Context) error { return nil },
+	for name, result := range map[string]error{
+		"a handler that returns its context's error gets a poison copy": context.Canceled,
+		"a handler that returns nil commits":                            nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -38,7 +38,7 @@ func TestAStoppedFanOutLeavesAPoisonCopy(t *testing.T) {
 
 				<-msg.Context().Done()
 
-				return result(msg.Context())
+				return result
 			}).AddMiddleware(inbox.FailuresOnly(queue), s.Inbox.Middleware)
 			stop := running.Run(t, s.router)
 
@@ -51,6 +51,13 @@ func TestAStoppedFanOutLeavesAPoisonCopy(t *testing.T) {
 
 			stop()
 			require.OK(t, require.Await(t, "the FanOut's end", ended))
+
+			if result == nil {
+				require.Eventually(t, "the record", func() bool { return s.db.Count(t, "inbox") == 1 })
+
+				return
+			}
+
 			require.Equal(t, "the poison copy", poisoned.await(t, 1).UUID, "e1")
 			require.Equal(t, "records", s.db.Count(t, "inbox"), 0)
 		})

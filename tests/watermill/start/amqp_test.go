@@ -79,6 +79,18 @@ func TestTheConfirmationsOfWatermillAMQP(t *testing.T) {
 		s.requireRefused(t, err, `publisher "events"`, name, fix)
 	})
 
+	t.Run("behind a service's wrappers", func(t *testing.T) {
+		t.Parallel()
+
+		type traced struct{ message.Publisher }
+
+		type measured struct{ *amqp.Publisher }
+
+		s := newService(t)
+		addInvoicing(s, &traced{measured{amqpPublisher(t, byDefault)}})
+		s.requireRefused(t, s.start(t), `handler "billing"`, name, fix)
+	})
+
 	for description, opt := range map[string]inbox.Option{
 		"a waiver":            inbox.WithoutWarnings(name),
 		"an excluded handler": inbox.WithoutHandlers("billing"),

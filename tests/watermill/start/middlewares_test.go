@@ -129,6 +129,26 @@ func TestTheMiddlewaresOfAHandler(t *testing.T) {
 	}
 }
 
+// deduplication is a service's own view of the inbox.
+type deduplication interface {
+	Middleware(h message.HandlerFunc) message.HandlerFunc
+}
+
+//go:noinline
+func middlewareOf(d deduplication) message.HandlerMiddleware { return d.Middleware }
+
+func TestAMiddlewareFromAnInterface(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t)
+	s.router.AddConsumerHandler("billing", "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck, middlewareOf(s.Inbox))
+	s.requireRefused(t, s.start(t), `handler "billing"`, "already-acked", "remove InstantAck")
+
+	s = newService(t)
+	s.router.AddConsumerHandler("metrics", "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck, middlewareOf(middleware.Retry{}))
+	s.requireStarts(t)
+}
+
 func TestAnotherHandlersMiddlewaresAreNotRefused(t *testing.T) {
 	t.Parallel()
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/jetstream"
 	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
@@ -31,6 +32,56 @@ func natsSubscriber(t *testing.T, jetStream nats.JetStreamConfig) *nats.Subscrib
 
 // wrappedOption is an option of a foreign type.
 type wrappedOption struct{ natsgo.SubOpt }
+
+// withFallback is a wrapper whose fields do not show which client it uses.
+type withFallback struct {
+	message.Subscriber
+
+	Fallback message.Subscriber
+}
+
+func TestTheConsumersOfThePackageJetStream(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "nats") {
+		return
+	}
+
+	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	subscriber := func(consumer jetstream.ResourceInitializer) message.Subscriber {
+		sub, err := jetstream.NewSubscriber(jetstream.SubscriberConfig{Conn: conn, ResourceInitializer: consumer, Logger: watermill.NopLogger{}})
+		require.OK(t, err)
+
+		return sub
+	}
+
+	for _, ephemeral := range []jetstream.ResourceInitializer{nil, jetstream.EphemeralConsumer(), jetstream.GroupedConsumer("billing")} {
+		requireEachModeRefuses(t, subscriber(ephemeral), "ephemeral-consumer", "pass jetstream.ExistingConsumer")
+	}
+
+	topic := watermill.NewShortUUID()
+
+	js, err := conn.JetStream()
+	require.OK(t, err)
+
+	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
+	require.OK(t, err)
+
+	_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{Durable: "watermill__billing__" + topic, AckPolicy: natsgo.AckExplicitPolicy})
+	require.OK(t, err)
+
+	s := newService(t)
+	s.addBilling(topic, subscriber(jetstream.ExistingConsumer(nil, "billing")))
+	s.requireStarts(t)
+
+	pub, err := jetstream.NewPublisher(jetstream.PublisherConfig{Conn: conn})
+	require.OK(t, err)
+	running.Publish(t, pub, topic, message.NewMessage("e1", nil))
+	s.AwaitEffects(t, "e1")
+}
 
 func TestTheAcksOfWatermillNATS(t *testing.T) {
 	t.Parallel()
@@ -74,7 +125,13 @@ func TestTheAcksOfWatermillNATS(t *testing.T) {
 		requireEachModeRefuses(t, sub, "automatic-ack", "ManualAck")
 	})
 
-	t.Run("core NATS, a wrapper and a waiver start", func(t *testing.T) {
+	t.Run("behind a service's wrapper", func(t *testing.T) {
+		t.Parallel()
+
+		requireEachModeRefuses(t, struct{ message.Subscriber }{natsSubscriber(t, nats.JetStreamConfig{})}, "automatic-ack", "ManualAck")
+	})
+
+	t.Run("core NATS, a wrapper with a choice and a waiver start", func(t *testing.T) {
 		t.Parallel()
 
 		_, err := newService(t).Inbox.Subscriber("billing", natsSubscriber(t, nats.JetStreamConfig{Disabled: true}))
@@ -82,7 +139,7 @@ func TestTheAcksOfWatermillNATS(t *testing.T) {
 
 		automatic := natsSubscriber(t, nats.JetStreamConfig{})
 
-		_, err = newService(t).Inbox.Subscriber("billing", struct{ message.Subscriber }{automatic})
+		_, err = newService(t).Inbox.Subscriber("billing", withFallback{running.NewBroker(), automatic})
 		require.OK(t, err)
 
 		s := newService(t, inbox.WithoutWarnings("automatic-ack"))
