@@ -1,70 +1,58 @@
 package inspect
 
 import (
+	"errors"
 	"reflect"
-	"runtime"
+	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
 // A method value that was taken from an interface has the name of the interface's method, so that name does not show
-// the inbox's middleware. Such a middleware is called once with a handler that does nothing, and the inbox's middleware
-// answers that probe.
+// the inbox's middleware. Such a middleware can be called with a handler of this file, which only the inbox's middleware
+// answers with another handler of this file.
 
-// InboxMiddleware is the result of [MiddlewareName] for inbox.Middleware.
+// InboxMiddleware is the [FunctionName] of inbox.Middleware.
 const InboxMiddleware = inbox + ".(*Inbox).Middleware-fm"
 
-var (
-	probing  sync.Mutex // is held during a probe
-	answered atomic.Bool
-)
+// Probed returns the handler with the name [InboxMiddleware] for an inbox.Middleware behind an interface. It calls each
+// middleware that may be one. Such a call can have effects, so only a handler that would be refused is worth it.
+func (h Handler) Probed() Handler {
+	h.Middlewares = slices.Clone(h.Middlewares)
 
-// MiddlewareName is [FunctionName], but also recognises inbox.Middleware behind an interface.
-func MiddlewareName(m message.HandlerMiddleware) string {
-	name := FunctionName(m)
-
-	// The name of a method with a pointer receiver ends in "(*T).Middleware-fm".
-	mayBeOfInterface := strings.HasSuffix(name, ".Middleware-fm") && !strings.HasSuffix(name, ").Middleware-fm")
-	if !mayBeOfInterface || strings.HasPrefix(name, watermill) {
-		return name
-	}
-
-	probing.Lock()
-	defer probing.Unlock()
-
-	answered.Store(false)
-	probe(m)
-
-	if answered.Load() {
-		return InboxMiddleware
-	}
-
-	return name
-}
-
-//go:noinline
-func probe(m message.HandlerMiddleware) {
-	defer func() { _ = recover() }() // the router's own call will show the panic
-
-	m(func(*message.Message) ([]*message.Message, error) { return nil, nil })
-}
-
-// AnswerProbe reports whether the calling goroutine is in a probe. The caller must then have no effect.
-func AnswerProbe() bool {
-	var callers [32]uintptr
-
-	entry := reflect.ValueOf(probe).Pointer()
-
-	for _, pc := range callers[:runtime.Callers(2, callers[:])] {
-		if function := runtime.FuncForPC(pc); function != nil && function.Entry() == entry {
-			answered.Store(true)
-
-			return true
+	for i, name := range h.Middlewares {
+		// The name of a method with a pointer receiver ends in "(*T).Middleware-fm".
+		mayBeOfInterface := strings.HasSuffix(name, ".Middleware-fm") && !strings.HasSuffix(name, ").Middleware-fm")
+		if mayBeOfInterface && !strings.HasPrefix(name, watermill) && answersProbe(h.functions[i]) {
+			h.Middlewares[i] = InboxMiddleware
 		}
 	}
 
-	return false
+	return h
 }
+
+func answersProbe(m message.HandlerMiddleware) bool {
+	defer func() { _ = recover() }() // the router's own call will show the panic
+
+	return isSame(m(probe), answer)
+}
+
+// AnswerProbe returns the result of inbox.Middleware if h is the probe, and otherwise nil.
+func AnswerProbe(h message.HandlerFunc) message.HandlerFunc {
+	if isSame(h, probe) {
+		return answer
+	}
+
+	return nil
+}
+
+func isSame(a, b message.HandlerFunc) bool {
+	return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer()
+}
+
+var errProbe = errors.New("inbox: a middleware has kept the handler with which the plugin probed it")
+
+func probe(*message.Message) ([]*message.Message, error) { return nil, errProbe }
+
+func answer(msg *message.Message) ([]*message.Message, error) { return probe(msg) }

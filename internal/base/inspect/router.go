@@ -15,7 +15,9 @@ type Handler struct {
 	Name, Topic string
 	Subscriber  message.Subscriber
 	Publisher   message.Publisher
-	Middlewares []string // their results of [MiddlewareName], the outermost first
+	Middlewares []string // their results of [FunctionName], the outermost first
+
+	functions []message.HandlerMiddleware // in the same order
 }
 
 // OnStart calls check with a router's handlers, and returns its error. It also arranges that the router calls check
@@ -107,7 +109,7 @@ func (w *watcher) checkNew() error {
 	slices.Sort(added)
 
 	for _, m := range middlewaresOf(w.router, len(w.middlewares)) {
-		m.name = MiddlewareName(m.function)
+		m.name = FunctionName(m.function)
 		w.middlewares = append(w.middlewares, m)
 	}
 
@@ -196,6 +198,7 @@ func describe(names []string, handlers map[string]reflect.Value, middlewares []m
 		for _, m := range middlewares {
 			if m.handler == "" || m.handler == name {
 				h.Middlewares = append(h.Middlewares, m.name)
+				h.functions = append(h.functions, m.function)
 			}
 		}
 	}

@@ -20,11 +20,15 @@ import (
 // PatienceOf returns the context that limits a message's waits for the database. That is the message's own context,
 // unless the message is the only copy. A Timeout in front of the inbox still ends the waits.
 func PatienceOf(ctx context.Context) context.Context {
-	if !msgstate.IsOnlyCopy(ctx) || !msgstate.EndsBefore(ctx, message.HandlerNameFromCtx(ctx)) {
+	if !isPatient(ctx) {
 		return ctx
 	}
 
 	return Values{Context: msgstate.SubscriptionOf(ctx), Of: context.WithoutCancel(ctx)}
+}
+
+func isPatient(ctx context.Context) bool {
+	return msgstate.IsOnlyCopy(ctx) && msgstate.EndsBefore(ctx, message.HandlerNameFromCtx(ctx))
 }
 
 // noteSubscriber is called at the beginning of a call. A subscriber of the inbox stores its message instead of losing it.
@@ -38,7 +42,7 @@ func (c *Call) noteSubscriber() {
 }
 
 // OutlastsShutdown reports whether the call keeps its place in a queue after its handler was stopped.
-func (c *Call) OutlastsShutdown() bool { return c.Patience != c.Context }
+func (c *Call) OutlastsShutdown() bool { return c.isOnlyCopy && isPatient(c.Context) }
 
 // beginOwnGrace is called right before the handler of the only copy, however long that message has waited.
 func (p *Processor) beginOwnGrace(c *Call) {

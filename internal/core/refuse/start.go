@@ -42,15 +42,21 @@ type Start struct {
 
 // Subscriber checks the broker's subscriber of a handler.
 func (s *Start) Subscriber(handler string, sub message.Subscriber) error {
+	if rule, isBroken := subscriberRule(sub); isBroken {
+		return s.refuse(rule, "handler", handler)
+	}
+
+	return nil
+}
+
+func subscriberRule(sub message.Subscriber) (rule advice.Refusal, isBroken bool) {
 	switch {
 	case inspect.AcksByItself(sub):
-		return s.refuse(advice.AutomaticAck, "handler", handler)
+		return advice.AutomaticAck, true
 	case inspect.LosesIdleConsumer(sub):
-		return s.refuse(advice.EphemeralConsumer, "handler", handler)
-	case inspect.AcksWholeBatches(sub):
-		return s.refuse(advice.BatchedQueue, "handler", handler)
+		return advice.EphemeralConsumer, true
 	default:
-		return nil
+		return advice.BatchedQueue, inspect.AcksWholeBatches(sub)
 	}
 }
 
@@ -101,6 +107,10 @@ func (s *Start) Router(r *message.Router, claim func(handlers []string) error) f
 
 		for _, h := range handlers {
 			outside, isUnderInbox := s.middlewaresOutside(h)
+			if !isUnderInbox && s.mayBeRefused(h) {
+				outside, isUnderInbox = s.middlewaresOutside(h.Probed())
+			}
+
 			if !isUnderInbox {
 				continue
 			}
@@ -142,6 +152,15 @@ func (s *Start) handler(h inspect.Handler, outside []string) error {
 	}
 
 	return errors.Join(errs...)
+}
+
+// mayBeRefused reports whether a handler has a setting that matters under the inbox.
+func (s *Start) mayBeRefused(h inspect.Handler) bool {
+	_, isBroken := subscriberRule(h.Subscriber)
+	isUnconfirmed := inspect.LacksConfirmations(h.Publisher) || inspect.SkipsConfirmations(h.Publisher)
+	losesEvents := slices.Contains(h.Middlewares, instantAck) || slices.Contains(h.Middlewares, deduplicator)
+
+	return isBroken || isUnconfirmed || losesEvents || len(inspect.PoolsHeldBy(h.Subscriber, s.Pool)) > 0
 }
 
 // middlewaresOutside returns the middlewares that run in front of a handler's transaction.

@@ -162,3 +162,47 @@ func TestATestOnAGoChannelClosesAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerOnAGoChannelKeepsItsPublishersDeadline(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.Default())
+	db.SetDuration(t, "Overtime", time.Hour)
+
+	s := newService(t, db, onGoChannel(gochannel.Config{PreserveContext: true}))
+	poisoned := s.addPoisonQueue(t)
+	s.start(t, func(msg *message.Message) error {
+		<-msg.Context().Done()
+
+		return msg.Context().Err()
+	})
+
+	request, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	defer cancel()
+
+	require.OK(t, s.pub.Publish(s.topic, message.NewMessageWithContext(request, "e1", nil)))
+	require.Eventually(t, "the poison copy", func() bool { return len(poisoned()) == 1 })
+}
+
+// withFields is a context that cannot be compared.
+type withFields struct {
+	context.Context
+
+	fields map[string]string
+}
+
+func TestABatchTakesAnyContext(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), onJetStream(), inbox.WithBatching(8))
+	s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			msg.SetContext(withFields{msg.Context(), map[string]string{"id": msg.UUID}})
+
+			return h(msg)
+		}
+	})
+	s.start(t, func(msg *message.Message) error { return s.Write(msg.Context(), msg.UUID) })
+	s.publish(t, "e1")
+	s.AwaitEffects(t, "e1")
+}

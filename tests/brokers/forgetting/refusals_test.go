@@ -115,6 +115,16 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 
 			return cmp.Or(err, markErr)
 		}, 0, 2},
+		"after an optional read that is late": {testdb.Postgres, func(ctx context.Context, s *service) error {
+			err := s.Write(ctx, "e1")
+
+			brief, cancel := context.WithTimeout(none, 100*time.Millisecond)
+			defer cancel()
+
+			_ = s.Inbox.DB().QueryRowContext(brief, "SELECT count(*) FROM "+s.Table("effects")+", generate_series(1, 2000000)").Scan(new(int))
+
+			return cmp.Or(err, mark(s, s.Inbox.DB()))
+		}, 0, 2},
 		"after a locking read": {testdb.Servers, func(ctx context.Context, s *service) error {
 			err := s.Inbox.DB().QueryRowContext(ctx, "SELECT event FROM "+s.Table("effects")+" FOR UPDATE").Scan(new(string))
 

@@ -85,9 +85,9 @@ func TestHandlersWithCommonHabits(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name:    "keeping a dead-letter exchange",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"would miss your dead-letter exchange", "a blocked queue is better"},
+		name:    "blocking the queue",
+		page:    "docs/wiring.md",
+		quotes:  []string{"Leave `FailuresOnly` out."},
 		run:     refuseAnInvoice,
 		problem: "acked",
 		want:    "nacked",

@@ -3,6 +3,7 @@ package start_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -136,6 +137,41 @@ type deduplication interface {
 
 //go:noinline
 func middlewareOf(d deduplication) message.HandlerMiddleware { return d.Middleware }
+
+// selective applies the inbox to some messages only, and counts how often it is applied.
+type selective struct {
+	inbox *inbox.Inbox
+	calls *atomic.Int32
+}
+
+func (s selective) Middleware(h message.HandlerFunc) message.HandlerFunc {
+	s.calls.Add(1)
+
+	inboxed := s.inbox.Middleware(h)
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if msg.UUID == "metric" {
+			return h(msg)
+		}
+
+		return inboxed(msg)
+	}
+}
+
+func TestAServicesOwnMiddlewareIsNotTheInbox(t *testing.T) {
+	t.Parallel()
+
+	s, orders := newService(t), running.NewBroker()
+	ofBilling := selective{s.Inbox, new(atomic.Int32)}
+
+	s.router.AddConsumerHandler("billing", "orders", orders, s.charge).AddMiddleware(ofBilling.Middleware)
+	s.router.AddConsumerHandler("metrics", "orders", running.NewBroker(), s.charge).
+		AddMiddleware(middleware.InstantAck, selective{s.Inbox, new(atomic.Int32)}.Middleware)
+	s.requireStarts(t)
+
+	orders.DeliverIDs(t, "e1")
+	require.Equal(t, "calls of a sound handler's middleware", ofBilling.calls.Load(), 1)
+}
 
 func TestAMiddlewareFromAnInterface(t *testing.T) {
 	t.Parallel()
