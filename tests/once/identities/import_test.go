@@ -79,6 +79,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 
 		tool.requireImport(t, 1, id)
 		require.Equal(t, "warnings", len(tool.Log.Errors()), 0)
+		service = newService(t, db, inbox.WithKnownProducers())
 		service.start(t, "billing", "orders", service.write).DeliverIDs(t, id)
 		db.RequireOnce(t, "e1")
 

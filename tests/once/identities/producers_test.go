@@ -79,19 +79,19 @@ func TestDefaultsUseACloudEventOnlyWithoutAnotherId(t *testing.T) {
 	s.awaitWarning(t, "MassTransit")
 }
 
-func TestErrNoEventIDNamesACandidateButNotItsValue(t *testing.T) {
+func TestErrNoEventIDNamesOnlyAKnownProducer(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
 
-	for advice, msg := range map[string]*message.Message{
-		"WithKnownProducers":      newMessage("", "", "rbs2-msg-id", "secret"),
-		`eventid.Header("id")`:    newMessage("", "", "id", "secret"),
-		`eventid.JSON("eventId")`: newMessage("", `{"id":1,"eventId":"secret"}`),
+	for msg, isKnown := range map[*message.Message]bool{
+		newMessage("", "", "rbs2-msg-id", "secret"): true,
+		newMessage("", "", "id", "secret"):          false,
+		newMessage("", `{"message_id":"secret"}`):   false,
 	} {
 		_, err := s.handle(msg)
 		require.ErrorIs(t, err, inbox.ErrNoEventID)
-		require.ErrorNames(t, err, advice)
+		require.Equal(t, "suggests an option", strings.Contains(err.Error(), "With"), isKnown)
 		require.Equal(t, "has the value", strings.Contains(err.Error(), "secret"), false)
 	}
 }
