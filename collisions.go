@@ -63,13 +63,23 @@ func (ib *Inbox) RequeueCollisions(ctx context.Context, keys ...Key) (int64, err
 
 // checkDispatchable returns an error if a key is that of a collision letter which no subscriber would dispatch.
 func (ib *Inbox) checkDispatchable(ctx context.Context, keys []identity.Key) error {
+	letters, err := ib.findUndispatchable(ctx, keys)
+	if err != nil || len(letters) == 0 {
+		return err
+	}
+
+	return fmt.Errorf("consumer %q: %w", letters[0].Event.Consumer, operator.ErrNoSubscriber)
+}
+
+// findUndispatchable returns the collision letters among keys that no subscriber would dispatch.
+func (ib *Inbox) findUndispatchable(ctx context.Context, keys []identity.Key) (letters []operator.Entry, err error) {
 	if len(keys) == 0 {
-		return nil
+		return nil, nil
 	}
 
 	entries, err := operator.For(ib.db).Summarize(ctx, keys)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	availability := sync.OnceValue(func() map[string]heartbeat.Availability {
@@ -88,9 +98,9 @@ func (ib *Inbox) checkDispatchable(ctx context.Context, keys []identity.Key) err
 		hasSubscriber, _ := reactionsToPause(a) // only a subscriber obeys a pause
 
 		if !hasSubscriber && (a.Middleware || e.IsMiddlewareCollision()) {
-			return fmt.Errorf("consumer %q: %w", consumer, operator.ErrNoSubscriber)
+			letters = append(letters, e)
 		}
 	}
 
-	return nil
+	return letters, nil
 }

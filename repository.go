@@ -20,6 +20,9 @@ import (
 
 func init() {
 	operator.OfInbox = func(ib any) *operator.Operator { return operator.For(ib.(*Inbox).db) }
+	operator.FindUndispatchable = func(ctx context.Context, ib any, keys []identity.Key) ([]operator.Entry, error) {
+		return ib.(*Inbox).findUndispatchable(ctx, keys)
+	}
 }
 
 // Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
