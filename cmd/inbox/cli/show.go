@@ -30,7 +30,8 @@ and operator actions.
 
 Keys, ids that contain a time (UUIDv7, ULID), and ids with --consumer and
 --source are found by an index. For other ids the table is searched for up to
-three seconds, or completely with --scan.`,
+three seconds, or completely with --scan. The same limit applies to the search
+for an id's collision letters, which follow its events.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if raw && (a.flags.json || isTerminal(a.out)) {
@@ -47,13 +48,13 @@ three seconds, or completely with --scan.`,
 				return err
 			}
 
-			entries, err := find(c.Context(), ib, ev, scan)
+			entries, letters, err := a.findWithLetters(c.Context(), ib, ev, scan)
 
 			// Spaces may belong to an id, so they are removed only if the id as given is not on record.
 			trimmed := trimPasted(ev.ID)
-			if err == nil && len(entries) == 0 && trimmed != ev.ID && trimmed != "" {
+			if err == nil && len(entries)+len(letters) == 0 && trimmed != ev.ID && trimmed != "" {
 				ev.ID = trimmed
-				entries, err = find(c.Context(), ib, ev, scan)
+				entries, letters, err = a.findWithLetters(c.Context(), ib, ev, scan)
 			}
 
 			timedOut := errors.As(err, new(negativeAnswer)) // the only negative answer that find gives
@@ -65,6 +66,11 @@ three seconds, or completely with --scan.`,
 			// their reports become part of the negative answer. After a match or a timeout, they are printed as notes.
 			reports := describeUnrecorded(c.Context(), ib, ev, entries)
 			reports = append(reports, describePoisoning(c.Context(), ib, ev, entries)...)
+
+			// --raw writes one payload, which is the event's if the event is on record.
+			if !raw || len(entries) == 0 {
+				entries = append(entries, letters...)
+			}
 
 			if !timedOut && len(entries) == 0 {
 				return answerNo("%s", notFound(args[0], flags, scan, reports))
@@ -96,6 +102,23 @@ three seconds, or completely with --scan.`,
 // scanTimeout limits table scans that the user has not asked for.
 const scanTimeout = 3 * time.Second
 
+// maxShown limits the events that an id finds, and also their collision letters.
+const maxShown = 100
+
+// findWithLetters returns the results of find and of lettersToShow.
+func (a *app) findWithLetters(
+	ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool,
+) (entries, letters []inbox.Entry, err error) {
+	entries, err = find(ctx, ib, ev, scan)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	letters, err = a.lettersToShow(ctx, ib, ev, entries, scan)
+
+	return entries, letters, err
+}
+
 // find returns the entries for an event, whose id may also be a key. It first looks up the keys that it can derive. If
 // that finds nothing and the consumer or the source is missing, it searches the table for the id, up to scanTimeout.
 // With scan, it ignores the consumer and the source, and searches without a time limit.
@@ -122,11 +145,9 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 	return searchTable(ctx, ib, ev, scan)
 }
 
-// searchTable returns up to 100 entries with the event's id. Without scan, it keeps to the consumer and the source that
+// searchTable returns up to maxShown entries with the event's id. Without scan, it keeps to the consumer and the source that
 // ev has, and gives a negative answer after scanTimeout.
 func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]inbox.Entry, error) {
-	const most = 100
-
 	search := ctx
 	within := scope{}
 
@@ -156,9 +177,57 @@ func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool
 	}
 
 	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return !within.contains(e) })
-	entries = entries[:min(len(entries), most)]
+	entries = entries[:min(len(entries), maxShown)]
 
 	return entriesByKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
+}
+
+// lettersToShow returns up to maxShown stored collision letters of an event, which need not be on record. It returns
+// none if ev's id is the key of one of the found entries. Without scan, it keeps to the consumer and the source that ev
+// has, and ends with a note after scanTimeout.
+func (a *app) lettersToShow(
+	ctx context.Context, ib *inbox.Inbox, ev inbox.Event, found []inbox.Entry, scan bool,
+) ([]inbox.Entry, error) {
+	if key, ok := parseKey(trimPasted(ev.ID)); ok && slices.Contains(keysOf(found), key) {
+		return nil, nil
+	}
+
+	search := ctx
+	within := scope{}
+
+	if !scan {
+		var cancel context.CancelFunc
+
+		search, cancel = context.WithTimeout(ctx, scanTimeout)
+		defer cancel()
+
+		within = scope{consumer: ev.Consumer, source: ev.Source}
+	}
+
+	keys, err := bridge.FindLetters[inbox.Key](search, ib, ev.ID)
+	if err != nil && errors.Is(search.Err(), context.DeadlineExceeded) {
+		fmt.Fprintf(a.err, "note: the search for collision letters did not end within %s: add --scan\n", scanTimeout)
+
+		return nil, nil
+	}
+
+	if err != nil || len(keys) == 0 {
+		return nil, err
+	}
+
+	letters, err := collect(ib.Entries(ctx, inbox.Filter{Keys: keys[ev.ID], WithoutPayloads: true}))
+	if err != nil {
+		return nil, err
+	}
+
+	letters = slices.DeleteFunc(letters, func(e inbox.Entry) bool { return !within.contains(e) })
+
+	if len(letters) > maxShown {
+		fmt.Fprintf(a.err, "note: only %d of %d collision letters are shown\n", maxShown, len(letters))
+		letters = letters[:maxShown]
+	}
+
+	return entriesByKey(ctx, ib, keysOf(letters)...)
 }
 
 // keysInOtherCase returns the keys that the event would have with its UUID in lower or upper case, except for the given
