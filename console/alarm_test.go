@@ -28,14 +28,16 @@ func TestAnAlarmLinksToEachCause(t *testing.T) {
 		eventID     string
 		stored      inbox.ConsumerStats
 		unpublished inbox.UnpublishedStats
+		isLarge     bool
 		want        []string
 	}{
 		{state: inbox.HealthDown, want: []string{processes}},
 		{state: inbox.HealthUnready, want: []string{processes}},
 		{state: inbox.HealthRestarting, want: []string{processes}},
 		{state: inbox.HealthStalled, eventID: "e#1", want: []string{"event?id=e%231&consumer=a%26b"}},
-		{state: inbox.HealthFailing, want: []string{"consumer?name=a%26b#errors"}},
-		{state: inbox.HealthFailing, stored: retries, want: []string{"events?state=waiting&consumer=a%26b"}},
+		{state: inbox.HealthFailing, want: []string{processes}},
+		{state: inbox.HealthFailing, stored: retries, want: []string{"consumer?name=a%26b#errors"}},
+		{state: inbox.HealthFailing, stored: retries, isLarge: true, want: []string{"events?state=waiting&consumer=a%26b"}},
 		{state: inbox.HealthBehind, stored: backlog, want: []string{"events?consumer=a%26b"}},
 		{state: inbox.HealthPaused, stored: backlog, want: []string{"events?consumer=a%26b"}},
 		{state: inbox.HealthBehind, unpublished: unpublished, want: []string{"unpublished?consumer=a%26b"}},
@@ -47,7 +49,9 @@ func TestAnAlarmLinksToEachCause(t *testing.T) {
 		var alarm strings.Builder
 
 		health := inbox.ConsumerHealth{Consumer: "a&b", State: c.state, Cause: "it is broken", For: time.Hour, Alarm: true, EventID: c.eventID}
-		if err := templates.ExecuteTemplate(&alarm, "alarm", consumer{ConsumerHealth: health, Stored: c.stored, Unpublished: c.unpublished}); err != nil {
+		summary := consumer{ConsumerHealth: health, Stored: c.stored, Unpublished: c.unpublished, HasLargeBacklog: c.isLarge}
+
+		if err := templates.ExecuteTemplate(&alarm, "alarm", summary); err != nil {
 			t.Fatal(err)
 		}
 

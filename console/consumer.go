@@ -20,8 +20,8 @@ type consumerPage struct {
 
 	Instances []instance
 	Failing   []inbox.FailingEvent
-	Retrying  []inbox.Entry // some of the stored events that wait for a retry
-	Letters   deadPage      // the consumer's groups among the newest dead letters of all consumers
+	Retrying  []pendingEvent // some of the stored events that wait for a retry
+	Letters   deadPage       // the consumer's groups among the newest dead letters of all consumers
 }
 
 func (p consumerPage) stillURL() string {
@@ -57,11 +57,16 @@ func (c *console) consumer(ctx context.Context, r *http.Request) (any, error) {
 		Instances: instancesOf(name, s.Processes), Failing: failingEventsOf(name, s.Processes), Letters: letters,
 	}
 
-	if p.Stored.Waiting > 0 && s.unprocessed() <= maxRead { // a search in a large backlog may take seconds
-		p.Retrying, err = c.retrying(ctx, name)
+	if p.Stored.Waiting > 0 && !p.HasLargeBacklog {
+		retrying, err := c.retrying(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+
+		p.Retrying = pendingEvents(retrying, s.Stats)
 	}
 
-	return p, err
+	return p, nil
 }
 
 // retrying returns a consumer's oldest events that wait for a retry. It reads the unprocessed events of all consumers.

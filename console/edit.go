@@ -57,6 +57,15 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 		return nil, errHandled
 	}
 
+	undispatchable, err := c.findUndispatchable(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(undispatchable) > 0 {
+		return nil, errNoSubscriber
+	}
+
 	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload), Copied: len(c.findCopied(ctx, e)) > 0}
 	if p.Obstacle == "" {
 		p.Text, p.Indented = editableText(e.Message.Payload)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // eventsPage lists events that are neither processed nor dead, of one state.
@@ -15,6 +16,22 @@ type eventsPage struct {
 	eventList
 	State  inbox.State
 	States []stateCount
+	Rows   []pendingEvent
+}
+
+// pendingEvent is an unprocessed event in a list.
+type pendingEvent struct {
+	inbox.Entry
+	Paused bool // its consumer is paused
+}
+
+func pendingEvents(entries []inbox.Entry, stats inbox.Stats) (pending []pendingEvent) {
+	for _, e := range entries {
+		isItsConsumer := func(name string) bool { return bridge.Printable(name) == e.Event.Consumer }
+		pending = append(pending, pendingEvent{Entry: e, Paused: slices.ContainsFunc(stats.Paused, isItsConsumer)})
+	}
+
+	return pending
 }
 
 type stateCount struct {
@@ -71,6 +88,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 
 	if p.States[i].Count > 0 || hasUncounted {
 		p.eventList, err = c.list(ctx, searchTimeout, inbox.Filter{State: p.State, Consumer: p.Consumer, Brief: true})
+		p.Rows = pendingEvents(p.Events, stats)
 	}
 
 	return p, err

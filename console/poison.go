@@ -24,12 +24,7 @@ func (c *console) findCopied(ctx context.Context, entries ...inbox.Entry) []inbo
 
 // markCopied sets Copied. It reads only the newest letter of each group, since a group's letters share their consumer.
 func (c *console) markCopied(ctx context.Context, groups []*deadGroup) {
-	var newest []inbox.Entry
-	for _, g := range groups {
-		newest = append(newest, g.Entries[0])
-	}
-
-	copied := c.findCopied(ctx, newest...)
+	copied := c.findCopied(ctx, newestOf(groups)...)
 	for _, g := range groups {
 		g.Copied = slices.Contains(copied, g.Entries[0].Key)
 	}

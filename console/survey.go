@@ -86,6 +86,9 @@ func (s survey) consumer(name string) consumer {
 		activity:       newActivity(s.minutes[name], s.rates[name]),
 		Paused:         slices.Contains(s.Stats.Paused, name),
 		Pause:          s.Stats.Pauses[name],
+
+		HasFailingEvents: len(failingEventsOf(name, s.Processes)) > 0,
+		HasLargeBacklog:  s.unprocessed() > maxRead,
 	}
 
 	i := slices.IndexFunc(s.Consumers, func(h inbox.ConsumerHealth) bool { return h.Consumer == name })
@@ -115,6 +118,16 @@ type consumer struct {
 	Unpublished inbox.UnpublishedStats
 	Paused      bool
 	Pause       inbox.Attribution // zero for a pause without a record of who paused
+
+	HasFailingEvents bool // heartbeats report the errors of events without a record
+	// HasLargeBacklog reports that all consumers together have so many unprocessed events that a search may take
+	// seconds. The consumer's page then does not list its retries.
+	HasLargeBacklog bool
+}
+
+// HasErrors reports whether the consumer has failed events that a page can show.
+func (c consumer) HasErrors() bool {
+	return c.HasFailingEvents || c.Stored.Waiting > 0 || c.Stored.Dead > 0
 }
 
 // Unprocessed counts the stored events that are neither processed nor dead.

@@ -19,15 +19,14 @@ import (
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
 	"rate": rate, "tone": tone, "sentence": sentence, "readable": readable, "kept": whyKept,
-	"handled": isHandled, "pre": preformatted, "random": rand.Text,
+	"handled": isHandled, "unpublished": hasUnpublished, "pre": preformatted, "random": rand.Text,
 	// single lets one event use the forms of a group of dead letters. The templates recognise a single event by its
 	// Count of 0, and then submit its Key instead of a group's id.
 	"single": func(l eventDetails) any {
 		return struct {
-			Key          inbox.Key
+			eventDetails
 			Count, Until int64
-			Collision    bool
-		}{Key: l.Key, Until: l.DeadAt.UnixMicro(), Collision: l.Collision}
+		}{eventDetails: l, Until: l.DeadAt.UnixMicro()}
 	},
 	"behind": func(n int64) string {
 		if n == inbox.MaxBehind {
