@@ -18,6 +18,13 @@ type Guard interface {
 	// Engage turns the guard on. It is called after a failed statement, and before statements that the inbox does not
 	// see. Further calls do nothing.
 	Engage(ctx context.Context) error
+	// Suspend is called after Admit for a statement that may commit. Such a commit then leaves the event unprocessed.
+	// mayBeUndone says that a savepoint was used since the last call.
+	Suspend(ctx context.Context, claimed identity.Key, mayBeUndone bool) error
+	// HasSuspended reports whether Suspend has had an effect.
+	HasSuspended() bool
+	// Resume records a suspended event as processed again, in tx. That may be another transaction than the guard's.
+	Resume(ctx context.Context, tx *Tx, claimed identity.Key) error
 	// IsEngaged reports whether the guard is on. It is safe for concurrent use.
 	IsEngaged() bool
 }

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 
@@ -26,6 +27,26 @@ func (t *Transaction) noteIgnoredFailure() {
 
 	m.succeeded.Store(false)
 	t.unfinished = m
+}
+
+// finishSuspended is called after the end of the transaction. A handler may have finished with a statement that has
+// committed all its work, but only a suspended claim; see [store.Guard]. The event must then not run again.
+func (t *Transaction) finishSuspended(cause error) {
+	guard, m := t.Store.Guard, t.first
+	if guard == nil || t.committed || t.Store.Batch || !guard.HasSuspended() {
+		return
+	}
+
+	hasLostWrites := t.Session.HasWrittenSinceSuspension() && !errors.Is(cause, sql.ErrTxDone)
+	if isFinished := m.Outcome == attempt.Ignored || m.HasSucceeded() && !hasLostWrites; !isFinished {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
+	defer cancel()
+
+	// After a failure, the event comes again.
+	_ = t.p.DB.Write(ctx, func(tx *store.Tx) error { return guard.Resume(ctx, tx, m.Call.Event.Key) })
 }
 
 // rejectPartialCommit is called after a failed transaction. If a handler has committed a part of its work, it undoes

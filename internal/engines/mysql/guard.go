@@ -34,6 +34,8 @@ type guard struct {
 	tx          *store.Tx
 	engaged     atomic.Bool
 	singleShard bool // changeSession has told Vitess to refuse writes to a second shard
+
+	hasClaimLock, isSuspended bool // see suspend.go
 }
 
 // addGuard prepares a transaction that has claimed events for their handlers.
@@ -158,6 +160,10 @@ func hasEnded(tx *store.Tx) bool {
 // IsOpen checks that the claim still stands. If the handler of an event outside a batch has committed the claim and
 // kept writing, these writes belong to the event, so the transaction counts as open.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
+	if err := tx.Guard.Resume(ctx, tx, claimed); err != nil {
+		return false, err
+	}
+
 	if hasEnded(tx) {
 		return false, nil
 	}

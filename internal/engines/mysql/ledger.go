@@ -129,8 +129,10 @@ const (
 	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
 		SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
+	// An unprocessed event with a stamp may be suspended, see suspend.go. It runs alone.
+	neverClaimed    = ` AND l.batch IS NULL`
 	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
-		WHERE l.processed_at IS NULL FOR UPDATE`
+		WHERE l.processed_at IS NULL` + neverClaimed + ` FOR UPDATE`
 	claimManyLeased = `{bounded} UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		SET l.processed_at = {now}, l.batch = ?`
 )
@@ -139,7 +141,14 @@ const (
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	if !tx.Batch {
 		t := tokens[0]
-		ok, err := runClaim(ctx, tx, claimOneLeased, stamp(tx), t.Key[:], t.Owner[:], t.Number)
+		args := []any{stamp(tx), t.Key[:], t.Owner[:], t.Number}
+
+		ok, err := runClaim(ctx, tx, claimOneLeased+neverClaimed, args...)
+		if err == nil && !ok {
+			if err = checkNotSuspended(ctx, tx, t.Key); err == nil {
+				ok, err = runClaim(ctx, tx, claimOneLeased, args...)
+			}
+		}
 
 		return store.Keys{t.Key: ok}, err
 	}
@@ -154,6 +163,10 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.
 func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
+	if err := checkNotSuspended(ctx, tx, key); err != nil {
+		return false, err
+	}
+
 	return runClaim(ctx, tx,
 		`UPDATE {ledger} AS l SET l.processed_at = {now}, l.batch = ? WHERE l.key = ? AND l.processed_at IS NULL
 		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, stamp(tx), key[:])

@@ -12,8 +12,8 @@ import (
 //
 //   - On a server that would then commit each later statement by itself, it engages the transaction's [store.Guard].
 //   - In a batch, which other events share, it refuses a statement that may commit (checkCommit).
-//   - If it admits a statement that may commit, it remembers that (noteMayCommit), so that the inbox can find out
-//     later whether work was committed.
+//   - If it admits a statement that may commit, it suspends the claim where that is possible, and lets the inbox find
+//     out later whether work was committed (prepareForCommit).
 
 // admitByGuard shows the next statement to the transaction's [store.Guard], if the engine has set any.
 func (s *Session) admitByGuard(command sqltext.Command) error {
@@ -26,6 +26,10 @@ func (s *Session) admitByGuard(command sqltext.Command) error {
 	// release.
 	keepsTx := command == sqltext.DataCommand || (command == sqltext.SavepointCommand && !s.tx.Batch)
 	mayEndTx := !keepsTx
+
+	if command == sqltext.SavepointCommand {
+		s.sinceSuspension.usedSavepoint = true
+	}
 
 	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, mayEndTx))
 }
@@ -41,9 +45,9 @@ var errCommitInBatch = errors.New("inbox: a statement of the handler may commit 
 	"which other events share")
 
 // checkCommit is called before each statement, and fails a batch that the statement could commit. The handler then runs
-// alone. Only a server that needs a [store.Guard] also commits implicitly.
+// alone.
 func (s *Session) checkCommit(effects sqltext.Effects) error {
-	mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil)
+	mayCommit := effects.Commits || s.mayCommitImplicitly(effects)
 	if !mayCommit || !s.tx.Batch {
 		return nil
 	}
@@ -51,13 +55,43 @@ func (s *Session) checkCommit(effects sqltext.Effects) error {
 	return s.refuseForRetry(errCommitInBatch)
 }
 
-// noteMayCommit is called before a statement that may commit the transaction. It has the engine identify the
-// transaction first, so that a commit can be detected later (see [store.CommitDetector]).
-func (s *Session) noteMayCommit() {
+// mayCommitImplicitly is true only on a server that needs a [store.Guard].
+func (s *Session) mayCommitImplicitly(effects sqltext.Effects) bool {
+	return effects.IsUnusual && s.tx.Guard != nil
+}
+
+// prepareForCommit is called before each statement that has been admitted. If the statement may commit, it has the engine
+// identify the transaction, so that a commit can be detected later (see [store.CommitDetector]).
+func (s *Session) prepareForCommit(effects sqltext.Effects) error {
+	isImplicit := s.mayCommitImplicitly(effects)
+	if !effects.MayCommit && !isImplicit {
+		return nil
+	}
+
 	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
 		err := detector.EnsureStamp(s.ctx, s.tx)
 		s.mayHaveCommitted.Store(err == nil) // after an error the transaction cannot commit
 	}
+
+	if !isImplicit {
+		return nil
+	}
+
+	mayBeUndone := s.sinceSuspension.usedSavepoint
+	s.sinceSuspension = suspension{}
+
+	return s.failAndRollBack(s.tx.Guard.Suspend(s.ctx, s.tx.Event, mayBeUndone))
+}
+
+// suspension is what has happened since the last statement that may commit implicitly.
+type suspension struct{ usedSavepoint, wrote bool }
+
+// HasWrittenSinceSuspension reports whether a write has followed the last statement that may commit implicitly.
+func (s *Session) HasWrittenSinceSuspension() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.sinceSuspension.wrote
 }
 
 // MayHaveCommitted reports whether a handler may have committed the transaction. It must precede the rollback.

@@ -7,6 +7,7 @@ type Effects struct {
 	ReadsTable bool // it is a query with FROM
 	LocksRows  bool // FOR UPDATE, FOR SHARE, their KEY variants, or LOCK IN SHARE MODE
 	MayCommit  bool // it commits on some server, as DDL and procedures can on MySQL
+	IsUnusual  bool // its verb is not known to keep MySQL's transaction open; this effect is true if in doubt
 	Commits    bool // it commits on every server that accepts it: COMMIT or END
 
 	// Session locks, such as pg_advisory_lock and GET_LOCK, outlast transactions.
@@ -32,6 +33,11 @@ var (
 	// commitVerbs begin the statements that may commit, see Effects.MayCommit.
 	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize
 		rename revoke start truncate unlock`)
+	// usualVerbs never commit on MySQL, unless SET has one of the committingSettings.
+	usualVerbs = strings.Fields(`delete desc describe do explain get insert release replace rollback savepoint select
+		set show table update use values with`)
+	committingSettings = []string{"autocommit", "password", "role", "statement", string(ambiguous)}
+
 	beforeName = []string{"table", "if", "not", "exists", "pg_temp."} // the words that may precede a new table's name
 )
 
@@ -51,6 +57,8 @@ func (c *effectsCheck) add(t token) {
 	c.beforePrevious = previous
 	c.previous = t
 
+	e.IsUnusual = e.IsUnusual || verb.is("set") && t.unqualified().isAny(committingSettings)
+
 	switch {
 	case t == ";":
 		c.verb = ""
@@ -58,6 +66,7 @@ func (c *effectsCheck) add(t token) {
 	case verb == "" && t != "(":
 		c.verb = t
 		e.MayCommit = e.MayCommit || t.isAny(commitVerbs)
+		e.IsUnusual = e.IsUnusual || !t.isAny(usualVerbs)
 		e.Commits = e.Commits || t.is("commit") || t.is("end")
 	case previous == verb && (verb.is("set") || verb.is("use")): // t is the second word
 		e.ChangesSession = e.ChangesSession || !t.is("local")

@@ -32,8 +32,30 @@ func TestEffects(t *testing.T) {
 			MayCommit: true, ChangesSession: true, Staging: []Staging{{"b", false}},
 		},
 	} {
+		want.IsUnusual = want.MayCommit
+
 		if got := Parse(query).Effects; !reflect.DeepEqual(got, want) {
 			t.Errorf("Parse(%q).Effects = %+v", query, got)
+		}
+	}
+}
+
+func TestAnUnknownStatementMayCommit(t *testing.T) {
+	t.Parallel()
+
+	for query, want := range map[string]bool{
+		"SHOW WARNINGS":                                false,
+		"SET @tenant = 'autocommit'":                   false,
+		"INSERT INTO t VALUES ('a; truncate t')":       false,
+		"SELECT autocommit FROM t":                     false,
+		"SET NAMES utf8mb4, @@session.autocommit = ON": true,
+		"SET STATEMENT sql_mode = '' FOR TRUNCATE t":   true,
+		"# a comment\nTRUNCATE t":                      true,
+		"/*M! TRUNCATE t */":                           true,
+		"SELECT 1; CHECK TABLE t":                      true,
+	} {
+		if got := Parse(query).IsUnusual; got != want {
+			t.Errorf("Parse(%q).IsUnusual = %v", query, got)
 		}
 	}
 }
