@@ -34,6 +34,8 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	}
 
 	if member := openTx(ctx); member != nil {
+		attempt.From(ctx).Step.NoteWrite() // otherwise a rollback would lose the writes of a step of Once for good
+
 		return member.InSavepoint(fn)
 	}
 

@@ -33,9 +33,9 @@ import (
 // a secret instead, with an HMAC of [KeyOf] and a name for each recipient. No step can keep an id that an INSERT
 // generates: publish that id in an event, and call from a second handler.
 //
-// In a transaction, write after Once has returned. If fn writes rows through [Inbox.DB] with the context that it gets,
-// the step is finished only with the commit, so a failed attempt repeats the call. The inbox cannot see a write through
-// [InTx], [TxFromContext], a function of the database or another context: a failed attempt loses it for good.
+// In a transaction, write after Once has returned. If fn calls [InTx] or writes rows through [Inbox.DB] with the
+// context that it gets, the step is finished only with the commit, so a failed attempt repeats the call. The inbox cannot
+// see a write through [TxFromContext], a function of the database or another context: a failed attempt loses it for good.
 //
 // Always return Once's error, because Once can fail without calling fn. If the call is optional, log its error inside
 // fn and return nil there, unless the error comes from a cancellation (see [Inbox.Middleware]).

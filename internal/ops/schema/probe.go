@@ -73,6 +73,8 @@ func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) e
 		return cause
 	case cause == nil && found.isLegacy():
 		return store.ErrLegacy
+	case cause != nil && !errors.Is(cause, store.ErrNotMigrated): // the tables may only lack a migration
+		return fmt.Errorf("inspecting the tables after %q: %w", err.Error(), cause)
 	case cause != nil || found.Version == 0 || !found.IsComplete():
 		return err
 	}

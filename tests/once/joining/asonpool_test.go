@@ -168,6 +168,13 @@ func TestAStepOfOnce(t *testing.T) {
 		s.Log.RequireWarnings(t)
 	})
 
+	withClients(t, testdb.Servers, "may write in InTx", func(t *testing.T, s *service, _ client) {
+		countCalls(t, s, func(ctx context.Context) error {
+			return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "paid") })
+		})
+		s.RequireOnce(t, "paid")
+	})
+
 	withClients(t, testdb.Servers, "may write in its own transaction", func(t *testing.T, s *service, c client) {
 		countCalls(t, s, func(ctx context.Context) error {
 			return c.transact(ctx, func(tx exec) error { return tx(ctx, s.add("paid")) })
@@ -238,6 +245,17 @@ func TestAnImplicitCommit(t *testing.T) {
 			s.requireWarnings(t, "has lost the rest", 0)
 		})
 	}
+
+	inBothModes(t, []testdb.Engine{testdb.MySQL}, "records the event after LOCK TABLES and UNLOCK TABLES", func(t *testing.T, s *service) {
+		locked := func(ctx context.Context) error {
+			err := errorOf(s.joined.ExecContext(ctx, "LOCK TABLES "+s.Table("effects")+" WRITE"))
+
+			return cmp.Or(err, s.write(ctx, "locked"), errorOf(s.joined.ExecContext(ctx, "UNLOCK TABLES")))
+		}
+
+		require.OK(t, errors.Join(s.redeliver(locked, func(ctx context.Context) error { return s.write(ctx, "duplicate") })...))
+		s.RequireOnce(t, "locked")
+	})
 
 	inBothModes(t, []testdb.Engine{testdb.MySQL}, "lets a repository's transaction commit", func(t *testing.T, s *service) {
 		rebuild := func(ctx context.Context) error {
