@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Escape replaces control, bidirectional and invisible characters and invalid UTF-8 with Go escape sequences. The
@@ -39,3 +41,9 @@ func escape(text string, keepLines bool) string {
 
 	return b.String()
 }
+
+// ShellWord returns a text for a suggested command, so that a POSIX shell reads it as one word and runs no part of it.
+func ShellWord(text string) string { return identity.ShellWord(Escape(text)) }
+
+// ShellArgument is like [ShellWord], and also keeps the suggested command from taking the text for a flag.
+func ShellArgument(text string) string { return identity.ShellArguments(Escape(text)) }

@@ -116,7 +116,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 
 			// xargs runs a command without names if its input is empty, so --consumer or --source alone is no proof
 			// that the operator means all events.
-			hasOnlyScope := len(names) == 0 && !all && limit == 0 && !f.hasSearchFlags()
+			hasOnlyScope := len(names) == 0 && !all && !f.hasSearchFlags()
 			if hasOnlyScope && d.isIrreversible() {
 				return usage("name the events, or add --all to %s all %ss of this consumer or source", d.verb, d.noun)
 			}

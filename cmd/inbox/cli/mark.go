@@ -17,7 +17,7 @@ func (a *app) mark() *cobra.Command {
 	}
 
 	c := &cobra.Command{
-		Use:   "mark CONSUMER retired|scales-to-zero|none",
+		Use:   "mark CONSUMER... retired|scales-to-zero|none",
 		Short: "Say that a consumer may be without a process",
 		Long: `Say that a consumer may be without a process, which ends its alarm.
   retired         it was removed or renamed; the mark ends if it starts again
@@ -26,40 +26,56 @@ func (a *app) mark() *cobra.Command {
 A mark does not affect the handling of events. Stored events that wait for too
 long still raise an alarm. A retired consumer's retention and archive no longer
 keep the table's old rows from being deleted.`,
-		Args: cobra.ExactArgs(2),
+		Args: cobra.MinimumNArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			consumer := trimLineEnd(args[0])
-			name := trimLineEnd(args[1])
+			for i := range args {
+				args[i] = trimLineEnd(args[i])
+			}
+
+			consumers, name := args[:len(args)-1], args[len(args)-1]
 
 			mark, ok := marks[name]
 			if !ok {
 				return usage("the mark must be retired, scales-to-zero or none, not %q", name)
 			}
 
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			known, err := markable(c.Context(), ib)
-			if err != nil {
-				return err
-			}
-
-			if !slices.Contains(known, consumer) {
-				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
-			}
-
-			if err := ib.MarkConsumer(c.Context(), consumer, mark, a.attribution()); err != nil {
-				return err
-			}
-
-			return a.printResult(map[string]string{"marked": consumer, "mark": name}, "marked")
+			return a.markAll(c.Context(), consumers, mark, name)
 		},
 	}
 	a.addReasonFlag(c, "a `text` that inbox status shows with the mark")
 
 	return c
+}
+
+// markAll marks no consumer unless it knows all of them.
+func (a *app) markAll(ctx context.Context, consumers []string, mark inbox.ConsumerMark, markName string) error {
+	ib, err := a.open(ctx)
+	if err != nil {
+		return err
+	}
+
+	known, err := markable(ctx, ib)
+	if err != nil {
+		return err
+	}
+
+	for _, consumer := range consumers {
+		if !slices.Contains(known, consumer) {
+			return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
+		}
+	}
+
+	for _, consumer := range consumers {
+		if err := ib.MarkConsumer(ctx, consumer, mark, a.attribution()); err != nil {
+			return err
+		}
+
+		if err := a.printResult(map[string]string{"marked": consumer, "mark": markName}, "marked"); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // markable returns the consumers of inbox status, and also the consumers that have left it but still have a retention.

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -76,23 +75,6 @@ func quoteFirstNames(names []string) string {
 	return list
 }
 
-// plainWord matches a text in which no character means anything to a shell.
-var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+func shellWord(text string) string { return bridge.ShellWord(text) }
 
-// shellWord returns a text for a suggested command, so that a POSIX shell reads it as one word and runs no part of it.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-
-	return "'" + strings.ReplaceAll(bridge.Escape(text), "'", `'\''`) + "'"
-}
-
-// shellArgument is like shellWord, and also keeps the suggested command from taking the text for a flag.
-func shellArgument(text string) string {
-	if strings.HasPrefix(text, "-") {
-		return "-- " + shellWord(text)
-	}
-
-	return shellWord(text)
-}
+func shellArgument(text string) string { return bridge.ShellArgument(text) }

@@ -17,6 +17,9 @@ type Operator struct {
 	db *store.DB
 }
 
+// DB returns the operator's database.
+func (o *Operator) DB() *store.DB { return o.db }
+
 // For returns the Operator of db, whose engine must implement [Statements].
 func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(Statements), db: db} }
 

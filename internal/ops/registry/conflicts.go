@@ -23,8 +23,22 @@ type conflict struct {
 	warning advice.Warning // set only in the process that has found the conflict
 }
 
-// findConflict returns the most serious conflict of a consumer with the stored records, or the zero value.
-func (r *Registry) findConflict(name string, current record, stored map[string]record) conflict {
+// absentByTopic returns the consumers that this process does not run, but that have started recently, in order.
+func (r *Registry) absentByTopic(stored map[string]record, now store.Time) map[string][]string {
+	absent := make(map[string][]string)
+
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		if rec := stored[name]; !r.HasSeen(name) && now.Time().Sub(rec.Recorded.Time()) <= retiredAfter {
+			absent[rec.Topic] = append(absent[rec.Topic], name)
+		}
+	}
+
+	return absent
+}
+
+// findConflict returns the most serious conflict of a consumer with the stored records, or the zero value. absent has the
+// absent consumers of its topic.
+func findConflict(name string, current record, stored map[string]record, absent []string) conflict {
 	if previous, exists := stored[name]; exists && previous.isRegistered() {
 		return current.compare(previous)
 	}
@@ -33,15 +47,9 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 		return conflict{}
 	}
 
-	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
-		other := stored[otherName]
-		// Compare only with consumers that this process does not run, and that have started recently.
-		if r.HasSeen(otherName) || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
-			continue
-		}
-
-		if current.isSameService(other) && current.Topic == other.Topic {
-			return conflictOf(advice.RenamedConsumer.With(otherName))
+	for _, other := range absent {
+		if current.isSameService(stored[other]) {
+			return conflictOf(advice.RenamedConsumer.With(other))
 		}
 	}
 

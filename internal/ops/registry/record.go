@@ -108,18 +108,23 @@ func (r *Registry) save(ctx context.Context, tx *store.Tx, records map[string]re
 	return r.db.Upkeep.WriteNotes(ctx, tx, notes)
 }
 
+// lockAndLoad locks the notes of the consumers with these printable names, and then calls load.
+func (r *Registry) lockAndLoad(ctx context.Context, tx *store.Tx, names []string) (map[string]record, store.Time, error) {
+	for _, name := range slices.Sorted(slices.Values(names)) { // the order prevents deadlocks
+		if err := r.db.Upkeep.LockNote(ctx, tx, notePrefix+name); err != nil {
+			return nil, 0, err
+		}
+	}
+
+	return r.load(ctx, tx)
+}
+
 // update changes the records of the consumers with these printable names, unless they have no record.
 func (r *Registry) update(
 	ctx context.Context, names []string, change func(name string, rec *record, now store.Time),
 ) error {
 	return r.db.Write(ctx, func(tx *store.Tx) error {
-		for _, name := range slices.Sorted(slices.Values(names)) { // the order prevents deadlocks
-			if err := r.db.Upkeep.LockNote(ctx, tx, notePrefix+name); err != nil {
-				return err
-			}
-		}
-
-		stored, now, err := r.load(ctx, tx)
+		stored, now, err := r.lockAndLoad(ctx, tx, names)
 		if err != nil {
 			return err
 		}
@@ -158,4 +163,17 @@ func (r *Registry) LongestRetention(ctx context.Context) (longest time.Duration,
 	}
 
 	return longest, err
+}
+
+// KeeperForEver returns the first consumer that has recorded no retention and is not retired, or "".
+func (r *Registry) KeeperForEver(ctx context.Context) (string, error) {
+	stored, _, err := r.read(ctx)
+
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		if rec := stored[name]; !rec.Retired && rec.Retention == forever {
+			return name, nil
+		}
+	}
+
+	return "", err
 }

@@ -64,17 +64,26 @@ func (r *Registry) longestRetention(kind rowKind, others map[string]record) time
 
 	longest := *own
 
-	var keeper, reason string
+	var (
+		keeper, reason string
+		keepers        []string // all consumers with a longer retention than this process
+	)
 
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		theirs, why := r.retentionOf(others[name], kind)
+		if theirs == forever || theirs > *own {
+			keepers = append(keepers, name)
+		}
+
 		if longest != forever && (theirs == forever || theirs > longest) {
 			longest, keeper, reason = theirs, name, why
 		}
 	}
 
 	if keeper != "" {
-		cause := fmt.Errorf("this process would delete %s after %s, but consumer %q %s", kind.name, own, keeper, reason)
+		cause := fmt.Errorf("this process would delete %s after %s, but consumer %q %s; "+
+			"leave out the consumers that still exist, and run: inbox mark %s retired",
+			kind.name, own, keeper, reason, identity.ShellArguments(keepers...))
 		fields := watermill.LogFields{"table": r.db.Tables.Ledger.String(), "consumer": keeper}
 		r.db.Settings.Advice.WarnIn(cause.Error(), advice.KeptRows, cause, fields)
 	}
@@ -156,7 +165,9 @@ func (r *Registry) readApart(ctx context.Context) (own, others map[string]record
 	others = make(map[string]record)
 
 	for name, rec := range stored {
-		if service.isSameService(rec) && r.Runs(name) {
+		// A program's name changes when it moves to another package. A claim has then accepted it as the same service.
+		claimed, _ := r.verdictOf(name)
+		if (service.isSameService(rec) || claimed.owner != nil) && r.Runs(name) {
 			own[name] = rec
 		} else if !rec.Retired {
 			others[name] = rec
@@ -169,7 +180,16 @@ func (r *Registry) readApart(ctx context.Context) (own, others map[string]record
 // Watch runs in every process until ctx ends. It records the process's retentions for its consumers, which may get no
 // message for a long time. It also logs a consumer that keeps rows for longer, because the process that does the upkeep
 // may be that consumer's, and then has nothing to log.
+//
+// At its end, Watch registers the consumers of a process that has not lived long enough for that.
 func (r *Registry) Watch(ctx context.Context) {
+	defer func() {
+		last, cancel := context.WithTimeout(context.Background(), r.db.Timing.Resign)
+		defer cancel()
+
+		r.registerPending(last, time.Now(), 0)
+	}()
+
 	timing.Sleep(ctx, r.db.Timing.Settle)
 
 	isFirst := true

@@ -3,6 +3,7 @@ package owners_test
 import (
 	"net/url"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -185,4 +186,18 @@ func TestAHandlerOutsideTheInboxHasNoOwner(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAProgramThatHasMovedKeepsItsRetention(t *testing.T) {
+	t.Parallel()
+
+	withTenants(t, "for a quiet consumer", func(t *testing.T, db *testdb.DB) {
+		newService(t, db, "a").wired().serve("e1")
+		db.Exec(t, `UPDATE public.inbox_upkeep SET last_error = REPLACE(last_error, '"program":"', '"program":"old/') WHERE duty = 'consumer billing'`)
+		db.Exec(t, "DELETE FROM public.inbox_upkeep WHERE duty NOT LIKE 'consumer %'")
+		db.Exec(t, "UPDATE public.inbox SET received_at = received_at - interval '3 hours', processed_at = processed_at - interval '3 hours'")
+
+		running.Run(t, newService(t, db, "a", inbox.WithRetention(time.Hour)).wired().router)
+		require.Eventually(t, "the purge", func() bool { return db.Int(t, "SELECT count(*) FROM public.inbox") == 0 })
+	})
 }

@@ -201,6 +201,40 @@ func TestAStartRecordsTheRetention(t *testing.T) {
 	}))
 }
 
+func TestAShortJobRecordsItsRetention(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "when Run ends", withSmallPool(func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Settle", time.Hour)
+
+		job := newService(t, db)
+		stop := fixture.StartUpkeep(t, job.Inbox)
+		require.OK(t, job.Handle("processed", func(context.Context) error { return nil }))
+		stop()
+		job.makeOld(t, 10*time.Hour)
+
+		upkeepBy(t, db, "mailer", keeping(time.Hour)...)
+		require.Equal(t, "left", job.left(t), []string{"processed"})
+	}))
+}
+
+func TestTheWarningAboutKeptRowsHasTheWholeCommand(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.Default())
+	db.SetDuration(t, "Settle", time.Hour)
+
+	for _, former := range []string{"billing", "Ann's billing"} {
+		s := fixture.New(t, db, fixture.Consumer(former))
+		stop := fixture.StartUpkeep(t, s.Inbox)
+		require.OK(t, s.Handle("e1", func(context.Context) error { return nil }))
+		stop()
+	}
+
+	log := upkeepBy(t, db, "invoicing", keeping(time.Hour)...)
+	require.ErrorNames(t, log.Errors()[0].Err, `inbox mark 'Ann'\''s billing' billing retired`)
+}
+
 func TestAProcessThatStandsByLogsWhoKeepsTheRows(t *testing.T) {
 	t.Parallel()
 

@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -197,4 +199,46 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 	requireLine(t, warning, "warning", "1 minute", "retention of 40000 days")
 	_, warning = s.run(t, done, "purge", "--older-than=40000d")
 	require.Equal(t, "warning at the retention", warning, "")
+}
+
+// registered returns a table whose consumers have each handled an event, and keep their records for ever.
+func registered(t *testing.T, consumers ...string) *scene {
+	t.Helper()
+
+	db := testdb.Open(t, testdb.SQLite)
+
+	for _, name := range consumers {
+		s := fixture.New(t, db, fixture.Consumer(name))
+		stop := fixture.StartUpkeep(t, s.Inbox)
+		require.OK(t, s.Handle("e1", func(context.Context) error { return nil }))
+		stop()
+	}
+
+	return &scene{station: newStation(t, db)}
+}
+
+func TestKeepingForEverIsARetention(t *testing.T) {
+	t.Parallel()
+
+	s := registered(t, "billing", "mailer")
+
+	for _, age := range []string{"0s", "30d"} {
+		_, refusal := s.run(t, negative, "purge", "--older-than", age)
+		requireHas(t, refusal, `consumer "billing", which keeps its events for ever`, "add --yes")
+	}
+
+	s.run(t, negative, "mark", "billing", "unknown", "retired")
+	s.run(t, negative, "purge", "--older-than=30d")
+	require.Equal(t, "rows", s.Count(t, "inbox"), 2)
+
+	s.run(t, done, "mark", "billing", "mailer", "retired")
+	s.run(t, done, "purge", "--older-than=30d")
+	s.run(t, negative, "purge", "--older-than=30m")
+}
+
+func TestALimitAloneSelectsNothingToDiscard(t *testing.T) {
+	t.Parallel()
+
+	_, complaint := registered(t, "billing").run(t, usage, "discard", "--consumer=billing", "--limit=5", "--yes")
+	requireHas(t, complaint, "add --all")
 }

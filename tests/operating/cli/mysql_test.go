@@ -34,7 +34,7 @@ func TestMySQL(t *testing.T) {
 			requireHas(t, run(done, "requeue", "--all", "--yes"), "2")
 			s.work(t)
 			requireHas(t, run(done, "status"), "billing   1 ")
-			requireHas(t, run(done, "purge", "--older-than=0s"), "1")
+			requireHas(t, run(done, "purge", "--older-than=0s", "--yes"), "1")
 			requireHas(t, run(done, "migrate"), "nothing to do")
 			requireHas(t, run(done, "bench", "--duration=20ms"), "duplicates")
 

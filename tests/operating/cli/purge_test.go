@@ -26,9 +26,9 @@ func TestPurge(t *testing.T) {
 		}
 
 		bucket := "file://" + t.TempDir()
-		out, _ := s.run(t, done, "purge", "--older-than=1h")
+		out, _ := s.run(t, done, "purge", "--older-than=1h", "--yes")
 		requireHas(t, out, "0 purged")
-		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s")
+		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes")
 		require.Equal(t, "rows", s.Count(t, "inbox"), 0)
 
 		out, _ = s.run(t, done, "archive", "search", bucket, "--id=e1", "--consumer=billing", "--source=orders", "--json")
@@ -42,7 +42,7 @@ func TestPurge(t *testing.T) {
 		requireLine(t, complaint, "/no/such/folder")
 
 		s.deliver(t, "e9")
-		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--prefix=prod/billing")
+		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes", "--prefix=prod/billing")
 		_, complaint = s.run(t, negative, "archive", "search", bucket, "--id=e9")
 		requireLine(t, complaint, "--prefix")
 		out, _ = s.run(t, done, "archive", "search", bucket, "--id=e9", "--prefix=prod/billing", "--json")
@@ -92,7 +92,7 @@ func TestTheArchiveFindsLongAndUnprintableIDs(t *testing.T) {
 	}
 
 	bucket := "file://" + t.TempDir()
-	s.run(t, done, "archive", "export", bucket, "--older-than=0s")
+	s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes")
 
 	for _, id := range ids {
 		out, _ := s.run(t, done, "archive", "search", bucket, "--id", id, "--json")

@@ -161,7 +161,7 @@ var recipes = map[string]recipe{
 		happened: withOldEvent,
 		archived: func(t testing.TB, s *scene) {
 			t.Helper()
-			s.run(t, done, "archive", "export", s.bucket, "--older-than=1h")
+			s.run(t, done, "archive", "export", s.bucket, "--older-than=1h", "--yes")
 			s.deliver(t, "e1")
 		},
 		told: []string{"state         processed", "KEY"},

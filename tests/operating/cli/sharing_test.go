@@ -26,16 +26,16 @@ func TestPurgeBesideAnArchive(t *testing.T) {
 			return err == nil && len(names) == 1
 		})
 
-		_, complaint := s.run(t, failed, "purge", "--older-than", "0s")
+		_, complaint := s.run(t, failed, "purge", "--older-than", "0s", "--yes")
 		requireHas(t, complaint, `"billing" archives`, "inbox archive export", "retired")
 		require.Equal(t, "records", db.Count(t, "inbox"), 1)
 
-		s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than", "0s")
+		s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than", "0s", "--yes")
 		require.Equal(t, "records after the export", db.Count(t, "inbox"), 0)
 
 		s.deliver(t, "e2")
 		s.run(t, done, "mark", "billing", "retired") // inbox status does not list the consumer, which had no heartbeat
-		s.run(t, done, "purge", "--older-than", "0s")
+		s.run(t, done, "purge", "--older-than", "0s", "--yes")
 		require.Equal(t, "records after the purge", db.Count(t, "inbox"), 0)
 	})
 }

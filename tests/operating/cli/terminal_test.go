@@ -114,7 +114,7 @@ func TestOnATerminal(t *testing.T) {
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 discarded") })
 		requireHas(t, shown.String(), "of 1001 discarded, ", "/s, ", " left")
 
-		c = s.command("purge", "--older-than=0s", "--yes")
+		c = s.command("purge", "--older-than=0s", "--yes", "--yes")
 		shown = onTerminal(t, c)
 		require.OK(t, c.Wait())
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 purged in") })
@@ -165,7 +165,7 @@ func TestInterrupted(t *testing.T) {
 
 		left := func() int { return s.Count(t, "inbox") }
 		bucket := "file://" + t.TempDir()
-		c := s.command("archive", "export", bucket, "--older-than=0s")
+		c := s.command("archive", "export", bucket, "--older-than=0s", "--yes")
 		interrupt(t, c, func() bool { return left() < events })
 
 		out, _ := s.run(t, done, "archive", "search", bucket, "--consumer=billing", "--json")

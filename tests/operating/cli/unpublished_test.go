@@ -268,7 +268,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 		out, _ = s.run(t, done, "unpublished", "--json", "--limit=0")
 		require.Equal(t, "lines", strings.Count(out, "\n"), 2100)
 
-		_, warning := s.run(t, done, "purge", "--older-than=30d")
+		_, warning := s.run(t, done, "purge", "--older-than=30d", "--yes")
 		requireLine(t, warning, "kept at least 1000 old events")
 	})
 }
@@ -332,11 +332,11 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		requireLine(t, complaint, `"fine"`, "nothing was discarded")
 		s.run(t, negative, "discard", "--all", "--yes")
 
-		out, warning = s.run(t, done, "purge", "--older-than=0s")
+		out, warning = s.run(t, done, "purge", "--older-than=0s", "--yes")
 		requireHas(t, out, "1 purged")
 		requireHas(t, warning, "kept 3 old events", "inbox unpublished")
 
-		_, warning = s.run(t, done, "purge", "--older-than=30d")
+		_, warning = s.run(t, done, "purge", "--older-than=30d", "--yes")
 		require.Equal(t, "warning about young events", warning, "")
 
 		out, _ = s.run(t, done, "discard", "e1", "--reason=sent by hand")
