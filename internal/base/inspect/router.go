@@ -27,7 +27,7 @@ func OnStart(r *message.Router, check func([]Handler) error) error {
 
 	// A decorator of publishers is the router's first step for a handler, so no other decorator hides the handler's
 	// clients yet. The router holds the lock of its handlers meanwhile, which also guards w.
-	r.AddPublisherDecorators(func(pub message.Publisher) (message.Publisher, error) { return pub, w.checkNew() })
+	r.AddPublisherDecorators(func(pub message.Publisher) (message.Publisher, error) { return pub, w.beforeHandler() })
 
 	// A plugin runs without that lock, and another goroutine may be adding a handler.
 	if lock := lockOf(w.router, "handlersLock"); lock != nil {
@@ -87,8 +87,25 @@ type watcher struct {
 	router reflect.Value
 	check  func([]Handler) error
 	passed map[string]reflect.Value // the handlers of the last successful check, by name
+	// unstarted counts the handlers that have passed, and that the router has not begun to start.
+	unstarted int
 
 	middlewares []middleware // the router's list only grows
+}
+
+// beforeHandler is called for each handler that starts. It reads all handlers only if some may be new.
+func (w *watcher) beforeHandler() error {
+	handlers := field(w.router, "handlers")
+
+	if w.unstarted == 0 || handlers.Len() != len(w.passed) {
+		if err := w.checkNew(); err != nil {
+			return err
+		}
+	}
+
+	w.unstarted = max(0, w.unstarted-1)
+
+	return nil
 }
 
 func (w *watcher) checkNew() error {
@@ -103,6 +120,8 @@ func (w *watcher) checkNew() error {
 	}
 
 	if len(added) == 0 {
+		w.passed = current
+
 		return nil
 	}
 
@@ -118,6 +137,7 @@ func (w *watcher) checkNew() error {
 	}
 
 	w.passed = current
+	w.unstarted += len(added)
 
 	return nil
 }
@@ -187,6 +207,7 @@ func middlewaresOf(router reflect.Value, from int) (found []middleware) {
 
 func describe(names []string, handlers map[string]reflect.Value, middlewares []middleware) []Handler {
 	described := make([]Handler, len(names))
+	byName := make(map[string]*Handler, len(names))
 
 	for i, name := range names {
 		h := &described[i]
@@ -194,14 +215,23 @@ func describe(names []string, handlers map[string]reflect.Value, middlewares []m
 		h.Topic = valueOf[string](rawField(handlers[name], "subscribeTopic"))
 		h.Subscriber = valueOf[message.Subscriber](rawField(handlers[name], "subscriber"))
 		h.Publisher = valueOf[message.Publisher](rawField(handlers[name], "publisher"))
+		byName[name] = h
+	}
 
-		for _, m := range middlewares {
-			if m.handler == "" || m.handler == name {
-				h.Middlewares = append(h.Middlewares, m.name)
-				h.functions = append(h.functions, m.function)
+	for _, m := range middlewares {
+		if m.handler == "" {
+			for _, h := range byName {
+				h.add(m)
 			}
+		} else if h := byName[m.handler]; h != nil {
+			h.add(m)
 		}
 	}
 
 	return described
+}
+
+func (h *Handler) add(m middleware) {
+	h.Middlewares = append(h.Middlewares, m.name)
+	h.functions = append(h.functions, m.function)
 }

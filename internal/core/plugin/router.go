@@ -26,11 +26,12 @@ type router struct {
 	begun         int // the number of subscriptions so far
 	// unassigned has the handlers that have had no message, each with the number of the first subscription that could
 	// belong to it.
-	unassigned  map[string]int
-	unanswered  inFlight // the messages of ended subscriptions
-	stopWork    func()
-	subscribers map[string]msgstate.Subscriber // by handler
-	isClosing   atomic.Bool                    // Router.Close has begun, and may not have ended the contexts yet
+	unassigned     map[string]int
+	hasNewHandlers bool     // unassigned lacks them
+	unanswered     inFlight // the messages of ended subscriptions
+	stopWork       func()
+	subscribers    map[string]msgstate.Subscriber // by handler
+	isClosing      atomic.Bool                    // Router.Close has begun, and may not have ended the contexts yet
 }
 
 type subscription struct {
@@ -42,6 +43,8 @@ type subscription struct {
 func (r *router) inspectSubscribers(handlers []inspect.Handler) {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
+
+	r.hasNewHandlers = true
 
 	for _, h := range handlers {
 		r.subscribers[h.Name] = msgstate.Subscriber{
@@ -93,7 +96,10 @@ func (r *router) begin(ctx context.Context) *subscription {
 		r.startWork()
 	}
 
-	r.updateUnassigned()
+	if r.hasNewHandlers || len(r.subscribers) == 0 { // in an unknown version of Watermill, no handler is announced
+		r.hasNewHandlers = false
+		r.updateUnassigned()
+	}
 
 	s := &subscription{ctx: ctx, number: r.begun}
 	r.subscriptions[s] = true

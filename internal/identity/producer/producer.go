@@ -193,3 +193,14 @@ func matchCloudEvent(o object) Match {
 
 	return m
 }
+
+// FindForAdvice is [Find] for a warning or a hint, which is not worth parsing a large body.
+func FindForAdvice(metadata map[string]string, body []byte) Match {
+	const largestBody = 1 << 20
+
+	if len(body) > largestBody {
+		body = nil
+	}
+
+	return Find(metadata, body)
+}

@@ -30,7 +30,7 @@ func (s *service) announce(topic string) error {
 func TestAMessageWithoutTheContext(t *testing.T) {
 	t.Parallel()
 
-	inTx := func(s *service, ctx context.Context) error {
+	inTx := func(_ *service, ctx context.Context) error {
 		return inbox.InTx(ctx, func(*sql.Tx) error { return nil })
 	}
 	write := func(s *service, ctx context.Context) error { return s.Write(ctx, "charge") }

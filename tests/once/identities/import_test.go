@@ -70,7 +70,9 @@ func TestImportComparesWithTheService(t *testing.T) {
 	testdb.ForEach(t, engines, "from another program", func(t *testing.T, db *testdb.DB) {
 		const id = "7C9E6679-7425-40DE-944B-E07FC1F900E7"
 
-		service, tool := deploy(t, db, "billing", "orders", inbox.WithKnownProducers()), newService(t, db)
+		deploy(t, db, "billing", "orders", inbox.WithKnownProducers())
+
+		tool := newService(t, db)
 
 		check, err := tool.Inbox.CheckImport(t.Context(), eventsOf(id, "'a'"))
 		require.OK(t, err)
@@ -79,7 +81,8 @@ func TestImportComparesWithTheService(t *testing.T) {
 
 		tool.requireImport(t, 1, id)
 		require.Equal(t, "warnings", len(tool.Log.Errors()), 0)
-		service = newService(t, db, inbox.WithKnownProducers())
+
+		service := newService(t, db, inbox.WithKnownProducers())
 		service.start(t, "billing", "orders", service.write).DeliverIDs(t, id)
 		db.RequireOnce(t, "e1")
 

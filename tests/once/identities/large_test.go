@@ -1,6 +1,7 @@
 package identities_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -82,6 +84,23 @@ func BenchmarkIDInABody(b *testing.B) {
 
 			for b.Loop() {
 				require.Equal(b, "id", eventid.Known(msg), "e1")
+			}
+		})
+	}
+}
+
+// BenchmarkABodyWithoutAnID shows that the check for a warning reads no large body.
+func BenchmarkABodyWithoutAnID(b *testing.B) {
+	for _, mebibytes := range []int{10, 100} {
+		payload := published("[" + strings.Repeat(`{"sku":"abcde"},`, mebibytes<<16) + "0]").Payload
+
+		b.Run(fmt.Sprint(mebibytes, "MiB"), func(b *testing.B) {
+			b.ReportAllocs()
+
+			s := fixture.New(b, testdb.Open(b, testdb.SQLite), fixture.Consumer("billing"))
+
+			for b.Loop() {
+				require.OK(b, fixture.Handle(s.Inbox, message.NewMessage(watermill.NewUUID(), payload), func(context.Context) error { return nil }))
 			}
 		})
 	}

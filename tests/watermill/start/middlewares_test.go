@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
@@ -243,22 +244,39 @@ func TestAHandlerThatIsAddedLaterIsChecked(t *testing.T) {
 	s.requireRefused(t, router.RunHandlers(t.Context()), `handler "mailer"`, "already-acked", "remove InstantAck")
 }
 
-// BenchmarkStart shows the cost of the checks for each handler.
+// BenchmarkStart shows the cost of each handler: its checks, its first message and its registration.
 func BenchmarkStart(b *testing.B) {
-	for _, handlers := range []int{30, 300} {
+	for _, handlers := range []int{100, 1000} {
 		b.Run(fmt.Sprint(handlers), func(b *testing.B) {
-			ib := testdb.Open(b, testdb.SQLite).New(b)
-
 			for b.Loop() {
-				router := running.NewRouter(b)
-				router.AddPlugin(ib.Plugin)
+				b.StopTimer()
 
-				for i := range handlers {
-					router.AddConsumerHandler(fmt.Sprint(i), "orders", running.NewBroker(), func(*message.Message) error { return nil }).
-						AddMiddleware(ib.Middleware)
+				db := testdb.Open(b, testdb.SQLite)
+				db.SetMaxOpenConns(1)
+				db.SetDuration(b, "Settle", 200*time.Millisecond)
+
+				ib, router := db.New(b), running.NewRouter(b)
+				brokers := make([]running.Broker, handlers)
+
+				b.StartTimer()
+				router.AddPlugin(ib.Plugin)
+				router.AddMiddleware(ib.Middleware)
+
+				for i := range brokers {
+					brokers[i] = running.NewBroker()
+					router.AddConsumerHandler(fmt.Sprint(i), "orders", brokers[i], func(*message.Message) error { return nil })
 				}
 
-				running.Run(b, router)()
+				stop := running.Run(b, router)
+
+				for _, broker := range brokers {
+					broker.DeliverIDs(b, "e1")
+				}
+
+				require.Eventually(b, "all registrations", func() bool {
+					return db.Int(b, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE duty LIKE 'consumer %'") == handlers
+				})
+				stop()
 			}
 
 			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N*handlers), "µs/handler")
