@@ -151,7 +151,7 @@ var (
 	}}
 	// ackedDrops also acks a failure before the write, which follows an UPDATE of no row.
 	ackedDrops = &feature{name: "acked drops", fits: func(w wiring) bool { return w.mode == ordinary && w.has(ownAck) }}
-	// onlyCopy gives the broker the name of a GoChannel. Without an outage or a stop, that changes no result.
+	// onlyCopy gives the broker the name of a GoChannel. Without an outage or a stop, only a failed publishing shows that.
 	onlyCopy = &feature{name: "only copy", fits: func(w wiring) bool { return w.mode == ordinary }}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}

@@ -176,7 +176,8 @@ func (h history) failPublishing() {
 
 		h.send(h.plan(e, delivery{copies: 1 + h.random.IntN(2), redelivered: h.oneIn(5)}))
 
-		if h.model.mode == ordinary {
+		// The only copy gets no hold, so the plugin publishes its messages.
+		if isRelayed := h.model.has(onlyCopy) && h.model.has(plugin); h.model.mode == ordinary && !isRelayed {
 			e.want.Duplicates++ // the redelivery, or the end of the hold
 		}
 	}

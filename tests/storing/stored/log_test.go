@@ -113,15 +113,16 @@ func TestLog(t *testing.T) {
 		requireLogged(t, logger, "forgets a failed event", "e1", errBroken.Error())
 	}))
 
-	testdb.ForEachDialect(t, "warns about two subscriptions that share a consumer's events", pollingOften(func(t *testing.T, db *testdb.DB) {
+	testdb.ForEachDialect(t, "refuses two subscriptions that share a consumer's events", pollingOften(func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib)
 		subscribe(t, p.subscriber, "refunds")
 		require.Equal(t, "errors", errorsIn(logger), nil)
 
-		subscribe(t, p.subscriber, orders)
-		requireLogged(t, logger, "second subscription", billing, orders)
+		_, err := p.subscriber.Subscribe(t.Context(), orders)
+		require.ErrorNames(t, err, "second subscription", billing, orders)
+		requireLogged(t, logger, "second subscription", billing)
 		require.Equal(t, "errors", len(errorsIn(logger)), 1)
 	}))
 }
