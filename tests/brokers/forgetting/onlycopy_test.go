@@ -118,7 +118,7 @@ func TestAHandlerThatSwallowsAShutdownNeedsNoFailuresOnly(t *testing.T) {
 	first := newService(t, db, durable)
 	first.middlewares = nil
 	first.stopDuringCall(t, func(context.Context) error {
-		<-time.After(300 * time.Millisecond) // its cleanup, after which a nil could also be a late success
+		<-time.After(1500 * time.Millisecond) // its cleanup, after which a nil could also be a late success
 
 		return nil
 	})

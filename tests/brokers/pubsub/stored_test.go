@@ -46,7 +46,8 @@ func startStored(t *testing.T, engine testdb.Engine, opts ...inbox.SubscriberOpt
 	}, opts...)
 
 	acked := tally{counts: make(map[string]int)}
-	ib := database(t, engine).New(t, inbox.WithHooks(inbox.Hooks{Processed: acked.add}))
+	// The suite subscribes several times to one topic, and means these subscriptions to share its messages.
+	ib := database(t, engine).New(t, inbox.WithHooks(inbox.Hooks{Processed: acked.add}), inbox.WithoutWarnings("second-subscription"))
 
 	t.Cleanup(func() { requireOnce(t, acked.counts) }) // runs after the subscribers are closed
 
