@@ -2,6 +2,7 @@ package outages_test
 
 import (
 	"context"
+	"io"
 	"testing"
 	"time"
 
@@ -115,6 +116,17 @@ func natsPublisher(t *testing.T, addr string) message.Publisher {
 	return pub
 }
 
+// redelivering hides a GoChannel, whose message the inbox would keep as the only copy.
+type redelivering struct {
+	io.Closer
+
+	subscribe func(ctx context.Context, topic string) (<-chan *message.Message, error)
+}
+
+func (r redelivering) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	return r.subscribe(ctx, topic)
+}
+
 // Watermill's subscriber for NATS takes a message back after AckWaitTimeout.
 func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testing.T) {
 	t.Parallel()
@@ -123,7 +135,7 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	s := &service{Service: fixture.New(t, db), topic: "orders"}
 
 	broker := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
-	sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure())
+	sub, err := s.Inbox.Subscriber("billing", redelivering{broker, broker.Subscribe}, inbox.WithStoreOnFailure())
 	require.OK(t, err)
 	s.run(t, "billing", sub)
 

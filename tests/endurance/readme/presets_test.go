@@ -43,6 +43,11 @@ func TestAPresetKeepsCancelledMessagesFromAPlainPoisonQueue(t *testing.T) {
 			f.spec.IsUnfiltered = true
 			f.spec.PrintsCalls = true
 			f.spec.Call = time.Hour
+
+			if c.cause == "lost connection" { // a handler outlasts that, and its redelivery waits until this limit
+				f.spec.Timeout = 30 * time.Second
+			}
+
 			f.start()
 
 			for _, id := range ids {
