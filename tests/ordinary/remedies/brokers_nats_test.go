@@ -24,12 +24,11 @@ func TestWatermillsOwnNATSSubscriber(t *testing.T) {
 	}
 
 	followInBothWirings(t, []remedy{{
-		name:    "keeps the order through a restart",
-		page:    "docs/brokers.md",
-		quotes:  []string{"`MaxAckPending` 1 on these consumers, if the order matters", "an existing durable refuses a new group"},
-		run:     restartOnNATS,
-		problem: "in order: false",
-		want:    "in order: true",
+		name:     "keeps the order through a restart",
+		sections: []string{"docs/brokers.md#your-own-configuration"},
+		run:      restartOnNATS,
+		problem:  "in order: false",
+		want:     "in order: true",
 	}})
 }
 

@@ -21,32 +21,28 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "Throttle for a rate limit",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"also add Watermill's `Throttle`, and divide the provider's rate among your instances"},
-		run:     mailUnderARateLimit,
-		problem: "refusals: true",
-		want:    "refusals: false",
+		name:     "Throttle for a rate limit",
+		sections: []string{"docs/store-then-process.md#a-providers-rate-limit"},
+		run:      mailUnderARateLimit,
+		problem:  "refusals: true",
+		want:     "refusals: false",
 	}, {
-		name:    "a lease for a failover",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"set `WithLease` to at least twice the time of your database's failover"},
-		run:     mailThroughAFailover,
-		problem: "2 mails",
-		want:    "1 mails",
+		name:     "a lease for a failover",
+		sections: []string{"docs/store-then-process.md#leases"},
+		run:      mailThroughAFailover,
+		problem:  "2 mails",
+		want:     "1 mails",
 	}, {
-		name:    "an ordering key for a handler that loads and saves",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"a handler that loads a row and saves it needs such a key"},
-		run:     func(t *testing.T, s *shop) string { return loadAndSave{hasKey: s.follows}.run(t, s) },
-		problem: "counted 1 of 2",
-		want:    "counted 2 of 2",
+		name:     "an ordering key for a handler that loads and saves",
+		sections: []string{"docs/store-then-process.md#add-it"},
+		run:      func(t *testing.T, s *shop) string { return loadAndSave{hasKey: s.follows}.run(t, s) },
+		problem:  "counted 1 of 2",
+		want:     "counted 2 of 2",
 	}, {
-		name:   "a row lock for a handler that loads and saves",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"or a row lock at the start of `InTx`, before the load"},
-		run:    loadAndSave{hasLock: true}.run,
-		want:   "counted 2 of 2",
+		name:     "a row lock for a handler that loads and saves",
+		sections: []string{"docs/store-then-process.md#add-it"},
+		run:      loadAndSave{hasLock: true}.run,
+		want:     "counted 2 of 2",
 	}})
 }
 

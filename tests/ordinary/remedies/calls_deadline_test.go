@@ -32,21 +32,19 @@ func TestAClientThatDropsItsOwnTimeout(t *testing.T) {
 	engines := []testdb.Engine{testdb.PQ, testdb.MySQL} // SQLite has no WithTxTimeout
 
 	followInBothWirings(t, []remedy{{
-		name:    "with jetstream",
-		page:    "docs/wiring.md",
-		quotes:  []string{"Wrap each call to another service in `context.WithTimeout`"},
-		engines: engines,
-		run:     func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungJetStream(t)) },
-		problem: "map[]",
-		want:    "map[0:1]",
+		name:     "with jetstream",
+		sections: []string{"docs/wiring.md#the-two-timeouts"},
+		engines:  engines,
+		run:      func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungJetStream(t)) },
+		problem:  "map[]",
+		want:     "map[0:1]",
 	}, {
-		name:    "with GORM",
-		page:    "docs/wiring.md",
-		quotes:  []string{"some clients then drop their own timeout"},
-		engines: engines,
-		run:     func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungGORM(t)) },
-		problem: "map[]",
-		want:    "map[0:1]",
+		name:     "with GORM",
+		sections: []string{"docs/wiring.md#the-two-timeouts"},
+		engines:  engines,
+		run:      func(t *testing.T, s *shop) string { return chargeBesideAHungCall(t, s, hungGORM(t)) },
+		problem:  "map[]",
+		want:     "map[0:1]",
 	}})
 }
 

@@ -20,19 +20,17 @@ func TestANewRowsIDInACall(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:    "from a handler under the middleware",
-		page:    "docs/handlers.md",
-		quotes:  []string{"Send an INSERT's id from a second handler."},
-		run:     invoiceLink{}.run,
-		problem: "1 mails, the link works: false",
-		want:    "1 mails, the link works: true",
+		name:     "from a handler under the middleware",
+		sections: []string{"docs/handlers.md#what-survives-a-rollback"},
+		run:      invoiceLink{}.run,
+		problem:  "1 mails, the link works: false",
+		want:     "1 mails, the link works: true",
 	}, {
-		name:    "from a slow handler",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"Publish it in an event, and call from a second handler."},
-		run:     invoiceLink{isSlow: true}.run,
-		problem: "1 mails, the link works: false",
-		want:    "1 mails, the link works: true",
+		name:     "from a slow handler",
+		sections: []string{"docs/store-then-process.md#tokens-and-other-values-that-change"},
+		run:      invoiceLink{isSlow: true}.run,
+		problem:  "1 mails, the link works: false",
+		want:     "1 mails, the link works: true",
 	}})
 }
 

@@ -16,19 +16,17 @@ func TestWhatIsNoOutage(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:    "stopping the services before a copy",
-		page:    "docs/databases.md",
-		quotes:  []string{"On lib/pq, `default_transaction_read_only` **does not stop the inbox**, so stop the services before a copy."},
-		engines: testdb.ExceptPgdriver(testdb.PQ),
-		run:     copyAFrozenDatabase,
-		problem: "the copy has 1 of 2 acked orders",
-		want:    "the copy has 1 of 1 acked orders",
+		name:     "stopping the services before a copy",
+		sections: []string{"docs/databases.md#outages"},
+		engines:  testdb.ExceptPgdriver(testdb.PQ),
+		run:      copyAFrozenDatabase,
+		problem:  "the copy has 1 of 2 acked orders",
+		want:     "the copy has 1 of 1 acked orders",
 	}})
 
 	follow(t, []remedy{{
-		name:   "a lost connection to the broker",
-		page:   "README.md",
-		quotes: []string{"a lost connection to the broker interrupts a message, the message returns to the broker"},
+		name:     "a lost connection to the broker",
+		sections: []string{"README.md#guarantees"},
 		run: func(_ *testing.T, s *shop) string {
 			return loseAConnection(s, func(ctx context.Context, cancelDelivery func()) {
 				cancelDelivery()

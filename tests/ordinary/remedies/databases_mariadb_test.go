@@ -34,24 +34,19 @@ func TestRequestsBesideAHandlerWithTheSnapshotCheck(t *testing.T) {
 
 	for _, way := range []unlockedRead{atReadCommitted, withoutTx} {
 		follow(t, []remedy{{
-			name: "a request that saves all columns, and a read " + string(way),
-			page: "docs/databases.md",
-			quotes: []string{
-				"a request that loads and saves all columns without a transaction waits, and **overwrites the handler's update**",
-				"Use READ COMMITTED as below, or read with `inbox.WithoutTx(ctx)`.",
-			},
-			engines: mariaDB,
-			run:     way.saveAllColumns,
-			problem: besideSave,
-			want:    "the request: <nil>, invoices: 2, serializable: false",
+			name:     "a request that saves all columns, and a read " + string(way),
+			sections: []string{"docs/databases.md#mariadbs-snapshot-isolation"},
+			engines:  mariaDB,
+			run:      way.saveAllColumns,
+			problem:  besideSave,
+			want:     "the request: <nil>, invoices: 2, serializable: false",
 		}, {
-			name:    "a request that inserts into a gap, and a read " + string(way),
-			page:    "docs/databases.md",
-			quotes:  []string{"or to insert beside it, because reads also lock gaps"},
-			engines: mariaDB,
-			run:     way.insertIntoAGap,
-			problem: requestFails,
-			want:    "the request: <nil>, invoices: 3, serializable: false",
+			name:     "a request that inserts into a gap, and a read " + string(way),
+			sections: []string{"docs/databases.md#mariadbs-snapshot-isolation"},
+			engines:  mariaDB,
+			run:      way.insertIntoAGap,
+			problem:  requestFails,
+			want:     "the request: <nil>, invoices: 3, serializable: false",
 		}})
 	}
 }

@@ -26,37 +26,33 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 	postgres := []testdb.Engine{testdb.PQ}
 
 	follow(t, []remedy{{
-		name:    "adding the trigger",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Add a trigger to the table."},
-		engines: postgres,
+		name:     "adding the trigger",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{lacksTrigger: !s.follows}.run(t, s)
 		},
 		problem: "[2 1]",
 		want:    "[1 2]",
 	}, {
-		name:    "adding the trigger at SERIALIZABLE",
-		page:    "docs/recipes.md",
-		quotes:  []string{"add the trigger `keep_order` once the forwarder has created the table"},
-		engines: postgres,
-		run:     outboxRace{level: sql.LevelSerializable}.run,
-		want:    "[1 2]",
+		name:     "adding the trigger at SERIALIZABLE",
+		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		engines:  postgres,
+		run:      outboxRace{level: sql.LevelSerializable}.run,
+		want:     "[1 2]",
 	}, {
-		name:    "publishing after the lock",
-		page:    "docs/databases.md",
-		quotes:  []string{"Publish after you have locked the row."},
-		engines: postgres,
+		name:     "publishing after the lock",
+		sections: []string{"docs/databases.md#the-order-of-an-outbox"},
+		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{publishesFirst: !s.follows}.run(t, s)
 		},
 		problem: "[2 1]",
 		want:    "[1 2]",
 	}, {
-		name:    "updating the row at REPEATABLE READ",
-		page:    "docs/databases.md",
-		quotes:  []string{"Make every writer update the row"},
-		engines: postgres,
+		name:     "updating the row at REPEATABLE READ",
+		sections: []string{"docs/databases.md#the-order-of-an-outbox"},
+		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{level: sql.LevelRepeatableRead, onlyLocks: !s.follows}.run(t, s)
 		},

@@ -18,29 +18,23 @@ func TestDatabasesAndScale(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name: "JSON with the settings for PgBouncer",
-		page: "docs/databases.md",
-		quotes: []string{
-			"`binary_parameters=yes` for lib/pq",
-			"With lib/pq, you must then pass JSON and other text as a `string`, not as `[]byte`.",
-		},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     layersJSON,
-		problem: "0 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		name:     "JSON with the settings for PgBouncer",
+		sections: []string{"docs/databases.md#postgresql"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      layersJSON,
+		problem:  "0 effects, 0 repeated, 8 poisoned",
+		want:     allOnce,
 	}, {
-		name:    "pgx's arguments with the settings for PgBouncer",
-		page:    "docs/databases.md",
-		quotes:  []string{"Add `default_query_exec_mode=cache_describe` to the DSN for pgx"},
-		engines: []testdb.Engine{testdb.PGX},
-		run:     layersPgxArguments,
-		problem: "0 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		name:     "pgx's arguments with the settings for PgBouncer",
+		sections: []string{"docs/databases.md#postgresql"},
+		engines:  []testdb.Engine{testdb.PGX},
+		run:      layersPgxArguments,
+		problem:  "0 effects, 0 repeated, 8 poisoned",
+		want:     allOnce,
 	}, {
-		name:    "accepting SERIALIZABLE",
-		page:    "docs/databases.md",
-		quotes:  []string{"To accept that, set the level yourself."},
-		engines: []testdb.Engine{testdb.MySQL},
+		name:     "accepting SERIALIZABLE",
+		sections: []string{"docs/databases.md#isolation-levels"},
+		engines:  []testdb.Engine{testdb.MySQL},
 		run: func(_ *testing.T, s *shop) string {
 			strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
 
@@ -48,22 +42,16 @@ func TestDatabasesAndScale(t *testing.T) {
 		},
 		want: "[8 8]",
 	}, {
-		name: "waiting for another service's write",
-		page: "docs/databases.md",
-		quotes: []string{
-			"poll with `inbox.WithoutTx(ctx)`, and do not touch that row in the transaction beforehand",
-		},
-		engines: []testdb.Engine{testdb.MySQL},
-		run:     layersPolling,
-		want:    allOnce,
+		name:     "waiting for another service's write",
+		sections: []string{"docs/databases.md#isolation-levels"},
+		engines:  []testdb.Engine{testdb.MySQL},
+		run:      layersPolling,
+		want:     allOnce,
 	}, {
-		name: "publishing from a batch",
-		page: "docs/scale.md",
-		quotes: []string{
-			"give it the context of that event's message",
-		},
-		run:  layersBatch,
-		want: allOnce + ", 8 invoices",
+		name:     "publishing from a batch",
+		sections: []string{"docs/scale.md#many-events-at-once"},
+		run:      layersBatch,
+		want:     allOnce + ", 8 invoices",
 	}})
 }
 

@@ -18,10 +18,9 @@ func TestTheOrderOfLocksAndReads(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "locking first beside a web request",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"A handler that reads first can move", "lock before you read."},
-		engines: []testdb.Engine{testdb.MySQL},
+		name:     "locking first beside a web request",
+		sections: []string{"docs/data-layers.md#locks"},
+		engines:  []testdb.Engine{testdb.MySQL},
 		run: func(_ *testing.T, s *shop) string {
 			b := newBank(s)
 			b.readsFirst = !s.follows
@@ -31,10 +30,9 @@ func TestTheOrderOfLocksAndReads(t *testing.T) {
 		problem: "conflict: true",
 		want:    "conflict: false",
 	}, {
-		name:    "sorted locks before the first read",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"the same order in all handlers, on MySQL and MariaDB before the first read"},
-		engines: []testdb.Engine{testdb.MySQL, testdb.PQ},
+		name:     "sorted locks before the first read",
+		sections: []string{"docs/data-layers.md#deadlocks"},
+		engines:  []testdb.Engine{testdb.MySQL, testdb.PQ},
 		run: func(_ *testing.T, s *shop) string {
 			b := newBank(s)
 			b.readsFirst = !s.follows
@@ -44,10 +42,9 @@ func TestTheOrderOfLocksAndReads(t *testing.T) {
 		problem: "conflict: true",
 		want:    "conflict: false",
 	}, {
-		name:    "sorted locks at SERIALIZABLE",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"That does not help at PostgreSQL's SERIALIZABLE."},
-		engines: []testdb.Engine{testdb.PQ},
+		name:     "sorted locks at SERIALIZABLE",
+		sections: []string{"docs/data-layers.md#deadlocks"},
+		engines:  []testdb.Engine{testdb.PQ},
 		run: func(_ *testing.T, s *shop) string {
 			b := newBank(s, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable}))
 

@@ -23,9 +23,8 @@ func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "skipping an event under the middleware",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"Return `inbox.ErrSkip`."},
+		name:     "skipping an event under the middleware",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 			s.start(s.refusingOrderZero(func(context.Context) error { return inbox.ErrSkip }))
@@ -35,9 +34,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "skipping an event under AddHandler",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"ignore the event"},
+		name:     "skipping an event under AddHandler",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 			skip := func(context.Context) error { return inbox.ErrSkip }
@@ -48,12 +46,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
-		name: "poisoning an event at once and publishing it again",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"let `Retry`'s `ShouldRetry` refuse that error",
-			"reaches the handler when you publish it again",
-		},
+		name:     "poisoning an event at once and publishing it again",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event"},
 		run: func(_ *testing.T, s *shop) string {
 			var calls atomic.Int32
 			var fixed atomic.Bool
@@ -83,12 +77,8 @@ func TestDeadLetters(t *testing.T) {
 		problem: "retried: true, 8 effects, 0 repeated, 1 poisoned",
 		want:    "retried: false, 8 effects, 0 repeated, 1 poisoned",
 	}, {
-		name: "requeueing after the last attempt",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"If the cause is fixed, requeue the event",
-			"`WithPoisonQueue` publishes such a copy of each dead letter",
-		},
+		name:     "requeueing after the last attempt",
+		sections: []string{"docs/dead-letters.md#resolve-a-dead-letter", "docs/dead-letters.md#react-to-a-failed-event"},
 		run: func(t *testing.T, s *shop) string {
 			var fixed atomic.Bool
 
@@ -111,13 +101,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "8 effects, 0 repeated, 1 poisoned",
 	}, {
-		name: "rejecting and discarding",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"Return `inbox.Reject(ctx, err)`.",
-			"The event becomes a dead letter at once.",
-			"If the event can never succeed",
-		},
+		name:     "rejecting and discarding",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event", "docs/dead-letters.md#after-an-error", "docs/dead-letters.md#resolve-a-dead-letter"},
 		run: func(t *testing.T, s *shop) string {
 			letter := s.dayWithDeadLetter(rejectOrderZero)
 			require.Equal(t, "attempts", letter.Attempts, 1)
@@ -130,9 +115,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 1 poisoned",
 	}, {
-		name:   "editing a payload",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"If a text payload is wrong"},
+		name:     "editing a payload",
+		sections: []string{"docs/dead-letters.md#resolve-a-dead-letter"},
 		run: func(t *testing.T, s *shop) string {
 			key := s.dayWithDeadLetter(rejectOrderZero).Key
 			letter := testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{key}})[0]
@@ -142,9 +126,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "8 effects, 0 repeated, 1 poisoned",
 	}, {
-		name:   "erasing a dead letter",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"call `ib.Erase`"},
+		name:     "erasing a dead letter",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event"},
 		run: func(t *testing.T, s *shop) string {
 			letter := s.dayWithDeadLetter(rejectOrderZero)
 
@@ -160,12 +143,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 1 poisoned",
 	}, {
-		name: "cancelling a postponed event",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"call `ib.Cancel`",
-			"The next attempt follows after `d`.",
-		},
+		name:     "cancelling a postponed event",
+		sections: []string{"docs/dead-letters.md#give-up-on-an-event", "docs/dead-letters.md#after-an-error"},
 		run: func(t *testing.T, s *shop) string {
 			postpone := func(ctx context.Context) error { return inbox.RetryAfter(ctx, time.Hour, errOrderZero) }
 
@@ -182,12 +161,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
-		name: "skipping the middlewares of the router",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"Skip them and `Timeout` for these handlers.",
-			"Wrap `PoisonQueue` in `FailuresOnly`, and `Retry` and `Timeout` in `PlainOnly`",
-		},
+		name:     "skipping the middlewares of the router",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry", "docs/dead-letters.md#keep-the-routers-middlewares"},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = deadLetterLines
 			s.open()
@@ -207,9 +182,8 @@ func TestDeadLetters(t *testing.T) {
 		problem: "dead letters: 0",
 		want:    "dead letters: 1",
 	}, {
-		name:   "wrapping the handler in a middleware that writes",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"skip it too, and wrap the handler function in it"},
+		name:     "wrapping the handler in a middleware that writes",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
 		run: func(_ *testing.T, s *shop) string {
 			audit := func(h message.HandlerFunc) message.HandlerFunc {
 				return func(msg *message.Message) ([]*message.Message, error) {
@@ -239,12 +213,8 @@ func TestDeadLetters(t *testing.T) {
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
-		name: "deriving a context value from the metadata",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"Derive them from the metadata in a middleware.",
-			"Derive contexts from `msg.Context()`",
-		},
+		name:     "deriving a context value from the metadata",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
 		run: func(t *testing.T, s *shop) string {
 			type accountKey struct{}
 
@@ -272,12 +242,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name: "giving a handler its own breaker",
-		page: "docs/dead-letters.md",
-		quotes: []string{
-			"Add a circuit breaker.",
-			"Give each handler its own breaker",
-		},
+		name:     "giving a handler its own breaker",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry", "docs/dead-letters.md#when-a-dependency-is-down"},
 		run: func(t *testing.T, s *shop) string {
 			var fixed atomic.Bool
 			var refusals atomic.Int32
@@ -328,9 +294,8 @@ func TestDeadLetters(t *testing.T) {
 		problem: "9 effects, 0 repeated, 1 poisoned",
 		want:    "10 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "pausing a consumer",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"stops that handler in all processes"},
+		name:     "pausing a consumer",
+		sections: []string{"docs/dead-letters.md#pausing-a-consumer"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			require.OK(t, s.ib.Pause(t.Context(), "billing"))
@@ -343,9 +308,8 @@ func TestDeadLetters(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name:   "keeping the order after a failure",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"Set an ordering key, or pass `WithoutOrder()`"},
+		name:     "keeping the order after a failure",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
 		run: func(_ *testing.T, s *shop) string {
 			calls := &callsByKey{shop: s, keyOf: orderingAccount}
 			opts := []inbox.SubscriberOption{inbox.WithStoreOnFailure()}
@@ -363,15 +327,13 @@ func TestDeadLetters(t *testing.T) {
 		problem: "out of order",
 		want:    allOnce,
 	}, {
-		name:   "running retries beside new messages",
-		page:   "docs/dead-letters.md",
-		quotes: []string{"If the handler is safe for concurrent use, pass `WithConcurrency(16)`."},
-		run:    retryUntilALaterOrder,
-		want:   "the later order has run beside the retry",
+		name:     "running retries beside new messages",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
+		run:      retryUntilALaterOrder,
+		want:     "the later order has run beside the retry",
 	}, {
-		name:   "giving all messages of AddHandler one key",
-		page:   "docs/order.md",
-		quotes: []string{"return the same non-empty key for every message"},
+		name:     "giving all messages of AddHandler one key",
+		sections: []string{"docs/order.md#one-call-at-a-time"},
 		run: func(_ *testing.T, s *shop) string {
 			calls := &callsByKey{shop: s, keyOf: func(*message.Message) string { return "all" }}
 

@@ -23,26 +23,23 @@ func TestDeadLettersWiring(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "retrying a CQRS handler",
-		page:    "docs/dead-letters.md",
-		quotes:  []string{"`cqrsinbox` for a CQRS processor"},
-		run:     rejectInAProcessor,
-		problem: "dead letters: 0",
-		want:    "dead letters: 1",
+		name:     "retrying a CQRS handler",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
+		run:      rejectInAProcessor,
+		problem:  "dead letters: 0",
+		want:     "dead letters: 1",
 	}, {
-		name:    "wrapping a framework's handler",
-		page:    "docs/dead-letters.md",
-		quotes:  []string{"`ib.WrapHandler` if a framework registers the handler"},
-		run:     rejectInAFramework,
-		problem: "dead letters: 0",
-		want:    "dead letters: 1",
+		name:     "wrapping a framework's handler",
+		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
+		run:      rejectInAFramework,
+		problem:  "dead letters: 0",
+		want:     "dead letters: 1",
 	}, {
-		name:    "giving the poison handler its own router",
-		page:    "docs/dead-letters.md",
-		quotes:  []string{"Give that handler a router of its own, without the inbox and the poison queue"},
-		run:     reactToTwoHandlersFailures,
-		problem: "7 failures",
-		want:    "16 failures",
+		name:     "giving the poison handler its own router",
+		sections: []string{"docs/dead-letters.md#react-to-a-failed-event"},
+		run:      reactToTwoHandlersFailures,
+		problem:  "7 failures",
+		want:     "16 failures",
 	}})
 }
 

@@ -24,41 +24,35 @@ func TestHandlersWithCommonHabits(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "publishing after the commit",
-		page:   "docs/handlers.md",
-		quotes: []string{"Pass the handler's context on."},
-		run:    announceACharge,
-		want:   "a receiver found no row: false",
+		name:     "publishing after the commit",
+		sections: []string{"docs/handlers.md#what-survives-a-rollback"},
+		run:      announceACharge,
+		want:     "a receiver found no row: false",
 	}, {
-		name:    "starting a trace from the message's context",
-		page:    "docs/handlers.md",
-		quotes:  []string{"`tracer.Start(propagator.Extract(msg.Context(), carrier), name)`"},
-		run:     chargeInASpan,
-		problem: "0 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		name:     "starting a trace from the message's context",
+		sections: []string{"docs/handlers.md#pass-the-context"},
+		run:      chargeInASpan,
+		problem:  "0 effects, 0 repeated, 8 poisoned",
+		want:     allOnce,
 	}, {
-		name:   "dropping a failed event with its writes",
-		page:   "docs/handlers.md",
-		quotes: []string{"`inbox.ErrSkip`, which also acks."},
-		run:    dropOrderZero(inbox.ErrSkip),
-		want:   "7 effects, 0 repeated, 0 poisoned",
+		name:     "dropping a failed event with its writes",
+		sections: []string{"docs/handlers.md#acks-in-a-handler"},
+		run:      dropOrderZero(inbox.ErrSkip),
+		want:     "7 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "dropping a failed event and keeping its writes",
-		page:   "docs/handlers.md",
-		quotes: []string{"`nil`, which commits and records the event."},
-		run:    dropOrderZero(nil),
-		want:   allOnce,
+		name:     "dropping a failed event and keeping its writes",
+		sections: []string{"docs/handlers.md#acks-in-a-handler"},
+		run:      dropOrderZero(nil),
+		want:     allOnce,
 	}, {
-		name:    "starting a goroutine after the commit",
-		page:    "docs/handlers.md",
-		quotes:  []string{"start it after the commit"},
-		run:     chargeAfterTheAck,
-		problem: "0 effects, 0 repeated, 0 poisoned, warnings []",
-		want:    "4 effects, 0 repeated, 0 poisoned, warnings []",
+		name:     "starting a goroutine after the commit",
+		sections: []string{"docs/handlers.md#wait-for-goroutines"},
+		run:      chargeAfterTheAck,
+		problem:  "0 effects, 0 repeated, 0 poisoned, warnings []",
+		want:     "4 effects, 0 repeated, 0 poisoned, warnings []",
 	}, {
-		name:   "waiting for a goroutine",
-		page:   "docs/handlers.md",
-		quotes: []string{"Wait for the goroutine before you return"},
+		name:     "waiting for a goroutine",
+		sections: []string{"docs/handlers.md#wait-for-goroutines"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 
@@ -72,12 +66,8 @@ func TestHandlersWithCommonHabits(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name: "leaving out the other middlewares",
-		page: "docs/wiring.md",
-		quotes: []string{
-			"Write `inbox.FailuresOnly(nil)`",
-			"Keep `WithTxTimeout`.",
-		},
+		name:     "leaving out the other middlewares",
+		sections: []string{"docs/wiring.md#leave-out-what-you-do-not-have"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openOrdinary()
 
@@ -85,25 +75,22 @@ func TestHandlersWithCommonHabits(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name:    "blocking the queue",
-		page:    "docs/wiring.md",
-		quotes:  []string{"Leave `FailuresOnly` out."},
-		run:     refuseAnInvoice,
-		problem: "acked",
-		want:    "nacked",
+		name:     "blocking the queue",
+		sections: []string{"docs/wiring.md#leave-out-what-you-do-not-have"},
+		run:      refuseAnInvoice,
+		problem:  "acked",
+		want:     "nacked",
 	}, {
-		name:   "a loop instead of a router",
-		page:   "docs/wiring.md",
-		quotes: []string{"Follow the recipe for `Subscribe` loops"},
-		run:    chargeInALoop,
-		want:   allOnce,
+		name:     "a loop instead of a router",
+		sections: []string{"docs/wiring.md#leave-out-what-you-do-not-have"},
+		run:      chargeInALoop,
+		want:     allOnce,
 	}, {
-		name:    "starting with one handler",
-		page:    "docs/recipes.md",
-		quotes:  []string{"Do so after the router's last `AddMiddleware`", "The other handlers work as before"},
-		run:     addTheInboxToOneHandler,
-		problem: "the inbox is in front of Retry",
-		want:    "9 effects, 1 repeated, 0 poisoned, 2 labels",
+		name:     "starting with one handler",
+		sections: []string{"docs/recipes.md#start-with-one-handler"},
+		run:      addTheInboxToOneHandler,
+		problem:  "the inbox is in front of Retry",
+		want:     "9 effects, 1 repeated, 0 poisoned, 2 labels",
 	}})
 }
 

@@ -19,21 +19,19 @@ func TestHandlersThatFailHalfway(t *testing.T) {
 	const declined = "map[declined:1], 0 tickets"
 
 	followInBothWirings(t, []remedy{{
-		name:    "declining a booking",
-		page:    "docs/handlers.md",
-		quotes:  []string{"Run the work in `InTx`, and then return nil.", "**That also commits the first half of a failed booking.**"},
-		run:     declineUnderTheMiddleware,
-		problem: "map[declined:1 seat:1], 1 tickets",
-		want:    declined,
+		name:     "declining a booking",
+		sections: []string{"docs/handlers.md#acks-in-a-handler"},
+		run:      declineUnderTheMiddleware,
+		problem:  "map[declined:1 seat:1], 1 tickets",
+		want:     declined,
 	}})
 
 	follow(t, []remedy{{
-		name:    "declining a booking under Subscriber",
-		page:    "docs/handlers.md",
-		quotes:  []string{"call `bookOrDecline` inside the handler's own `InTx`"},
-		run:     declineUnderSubscriber,
-		problem: "map[declined:1 seat:1], 1 tickets",
-		want:    declined,
+		name:     "declining a booking under Subscriber",
+		sections: []string{"docs/handlers.md#record-a-failure-and-go-on"},
+		run:      declineUnderSubscriber,
+		problem:  "map[declined:1 seat:1], 1 tickets",
+		want:     declined,
 	}})
 }
 

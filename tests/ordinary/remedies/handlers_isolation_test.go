@@ -34,10 +34,9 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 	for name, lock := range map[string]string{"FOR UPDATE": lockForUpdate, "an advisory lock": lockAdvisory} {
 		for _, level := range []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelSerializable} {
 			follow(t, []remedy{{
-				name:    fmt.Sprint("replacing ", name, " at ", level),
-				page:    "docs/handlers.md",
-				quotes:  []string{"Check the handler's locks, and then raise its level"},
-				engines: testdb.Postgres,
+				name:     fmt.Sprint("replacing ", name, " at ", level),
+				sections: []string{"docs/handlers.md#who-must-see-the-work-before-the-handler-returns"},
+				engines:  testdb.Postgres,
 				run: func(t *testing.T, s *shop) string {
 					if s.follows {
 						return withdrawals{level: level, handlerLock: lockByUpdate, requestLock: lockByUpdate}.run(t, s)
@@ -57,34 +56,30 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 	}
 
 	follow(t, []remedy{{
-		name:    "changing only the handler's lock",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Replace each such lock with an UPDATE of a row that already exists", "Do so in every writer, also in web requests"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     withdrawals{level: sql.LevelSerializable, handlerLock: lockByUpdate, requestLock: lockForUpdate}.run,
-		want:    overdrawn,
+		name:     "changing only the handler's lock",
+		sections: []string{"docs/rare-cases.md#set-an-isolation-level"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      withdrawals{level: sql.LevelSerializable, handlerLock: lockByUpdate, requestLock: lockForUpdate}.run,
+		want:     overdrawn,
 	}, {
-		name:    "keeping FOR UPDATE on MySQL",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"On MySQL and MariaDB, keep the locks"},
-		engines: []testdb.Engine{testdb.MySQL},
-		run:     withdrawals{level: sql.LevelSerializable, handlerLock: lockForUpdate, requestLock: lockForUpdate}.run,
-		want:    covered,
+		name:     "keeping FOR UPDATE on MySQL",
+		sections: []string{"docs/rare-cases.md#set-an-isolation-level"},
+		engines:  []testdb.Engine{testdb.MySQL},
+		run:      withdrawals{level: sql.LevelSerializable, handlerLock: lockForUpdate, requestLock: lockForUpdate}.run,
+		want:     covered,
 	}, {
-		name:    "a level in a statement's text",
-		page:    "docs/troubleshooting.md",
-		quotes:  []string{"SET TRANSACTION ISOLATION LEVEL must be called before any query"},
-		engines: testdb.Postgres,
-		run:     setTheLevelAsText,
-		problem: "error 25001",
-		want:    "<nil>",
+		name:     "a level in a statement's text",
+		sections: []string{"docs/troubleshooting.md#a-consumer-is-stuck"},
+		engines:  testdb.Postgres,
+		run:      setTheLevelAsText,
+		problem:  "error 25001",
+		want:     "<nil>",
 	}, {
-		name:    "a level in a statement's text on MySQL",
-		page:    "docs/troubleshooting.md",
-		quotes:  []string{"On MySQL and MariaDB (error 1568), also replace the statement"},
-		engines: []testdb.Engine{testdb.MySQL},
-		run:     setTheLevelAsText,
-		want:    "error 25001",
+		name:     "a level in a statement's text on MySQL",
+		sections: []string{"docs/troubleshooting.md#a-consumer-is-stuck"},
+		engines:  []testdb.Engine{testdb.MySQL},
+		run:      setTheLevelAsText,
+		want:     "error 25001",
 	}})
 }
 

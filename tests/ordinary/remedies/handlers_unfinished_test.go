@@ -17,36 +17,32 @@ func TestHandlersUnfinishedHandlers(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{ // tests/brokers/cancellations has the whole table, on real brokers
-		name:    "returning a cancellation",
-		page:    "docs/handlers.md",
-		quotes:  []string{"but returns an error that comes from a cancellation**"},
-		run:     guideOtherContext,
-		problem: "0 effects, 0 repeated, 0 poisoned",
-		want:    allOnce,
+		name:     "returning a cancellation",
+		sections: []string{"docs/handlers.md#return-a-cancellation"},
+		run:      guideOtherContext,
+		problem:  "0 effects, 0 repeated, 0 poisoned",
+		want:     allOnce,
 	}, {
-		name:    "returning a cancellation instead of saving it",
-		page:    "docs/handlers.md",
-		quotes:  []string{"or saves it as a result such as \"declined\""},
-		run:     guideDeclinedInAShutdown,
-		problem: "map[0 declined:1 1 declined:1], 0 poisoned",
-		want:    "map[0 paid:1 1 declined:1], 0 poisoned",
+		name:     "returning a cancellation instead of saving it",
+		sections: []string{"docs/handlers.md#return-a-cancellation"},
+		run:      guideDeclinedInAShutdown,
+		problem:  "map[0 declined:1 1 declined:1], 0 poisoned",
+		want:     "map[0 paid:1 1 declined:1], 0 poisoned",
 	}})
 
 	follow(t, []remedy{{
-		name:    "keeping a write despite a nack",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Write what must survive the nack with the context `inbox.WithoutTx(ctx)`; SQLite cannot do that."},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
-		run:     guideNack,
-		problem: allOnce,
-		want:    "16 effects, 0 repeated, 0 poisoned",
+		name:     "keeping a write despite a nack",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:      guideNack,
+		problem:  allOnce,
+		want:     "16 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "passing a value on in the context",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Pass the value on with `msg.SetContext`."},
-		run:     guideValueForTheNextAttempt,
-		problem: "0 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		name:     "passing a value on in the context",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		run:      guideValueForTheNextAttempt,
+		problem:  "0 effects, 0 repeated, 8 poisoned",
+		want:     allOnce,
 	}})
 }
 

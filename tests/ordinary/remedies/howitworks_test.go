@@ -19,28 +19,25 @@ func TestHowItWorks(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "avoiding a duplicate key",
-		page:    "docs/how-it-works.md",
-		quotes:  []string{"Avoid the failure, for example with `ON CONFLICT DO NOTHING`."},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     guideCaughtDuplicate,
-		problem: "4 calls, 1 retried, 1 logged",
-		want:    "3 calls, 0 retried, 0 logged",
+		name:     "avoiding a duplicate key",
+		sections: []string{"docs/how-it-works.md#why-a-handler-runs-again"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      guideCaughtDuplicate,
+		problem:  "4 calls, 1 retried, 1 logged",
+		want:     "3 calls, 0 retried, 0 logged",
 	}, {
-		name:    "setting the isolation level",
-		page:    "docs/how-it-works.md",
-		quotes:  []string{"Set SERIALIZABLE with `WithConsumerTxOptions`."},
-		engines: []testdb.Engine{testdb.MySQL},
-		run:     guideReadWriteRead,
-		problem: "4 calls, 1 retried, 1 logged",
-		want:    "3 calls, 0 retried, 0 logged",
+		name:     "setting the isolation level",
+		sections: []string{"docs/how-it-works.md#why-a-handler-runs-again"},
+		engines:  []testdb.Engine{testdb.MySQL},
+		run:      guideReadWriteRead,
+		problem:  "4 calls, 1 retried, 1 logged",
+		want:     "3 calls, 0 retried, 0 logged",
 	}, {
-		name:    "repeating every message in flight",
-		page:    "docs/how-it-works.md",
-		quotes:  []string{"up to all messages that are in flight at that moment"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     guideFirstWave,
-		want:    "8 calls for 4 events, then 1 for the next",
+		name:     "repeating every message in flight",
+		sections: []string{"docs/how-it-works.md#why-a-handler-runs-again"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      guideFirstWave,
+		want:     "8 calls for 4 events, then 1 for the next",
 	}})
 }
 

@@ -20,25 +20,19 @@ func TestSwitchingToTimeOrderedIDs(t *testing.T) {
 	placedAt := time.Now()
 
 	follow(t, []remedy{{
-		name: "beside old duplicates",
-		page: "docs/identity.md",
-		quotes: []string{
-			"Let the producer create a ULID or a UUIDv7 instead",
-			"A producer can switch while consumers run, but its existing events must keep their ids.",
-		},
-		run:     switchIDs(),
-		problem: "13 effects, 8 repeated, 0 poisoned",
-		want:    "13 effects, 0 repeated, 0 poisoned",
+		name:     "beside old duplicates",
+		sections: []string{"docs/identity.md#time-ordered-ids"},
+		run:      switchIDs(),
+		problem:  "13 effects, 8 repeated, 0 poisoned",
+		want:     "13 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "with an event time",
-		page:   "docs/identity.md",
-		quotes: []string{"Leave `WithEventTime` in place if you use it."},
-		run:    switchIDs(inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return placedAt, true })),
-		want:   "13 effects, 0 repeated, 0 poisoned",
+		name:     "with an event time",
+		sections: []string{"docs/identity.md#time-ordered-ids"},
+		run:      switchIDs(inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return placedAt, true })),
+		want:     "13 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "with an age limit",
-		page:   "docs/identity.md",
-		quotes: []string{"starts to refuse events that have waited beyond its limit."},
+		name:     "with an age limit",
+		sections: []string{"docs/identity.md#time-ordered-ids"},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = []string{"untimed-id"}
 
@@ -46,12 +40,11 @@ func TestSwitchingToTimeOrderedIDs(t *testing.T) {
 		},
 		want: "12 effects, 0 repeated, 1 poisoned",
 	}, {
-		name:    "with partitions",
-		page:    "docs/identity.md",
-		quotes:  []string{"use the time in the new ids"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     switchIDs(inbox.WithPartitioning(24 * time.Hour)),
-		want:    "13 effects, 0 repeated, 0 poisoned",
+		name:     "with partitions",
+		sections: []string{"docs/identity.md#time-ordered-ids"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      switchIDs(inbox.WithPartitioning(24 * time.Hour)),
+		want:     "13 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

@@ -15,12 +15,11 @@ func TestAnEventOnTwoTopics(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "business key",
-		page:    "docs/id-formats.md",
-		quotes:  []string{"runs once for each topic's handler, whatever its source. To merge these runs, use a"},
-		run:     chargeFromTwoTopics,
-		problem: "2 effects, 0 repeated, 0 poisoned, 2 charges",
-		want:    "2 effects, 0 repeated, 0 poisoned, 1 charges",
+		name:     "business key",
+		sections: []string{"docs/id-formats.md#sources"},
+		run:      chargeFromTwoTopics,
+		problem:  "2 effects, 0 repeated, 0 poisoned, 2 charges",
+		want:     "2 effects, 0 repeated, 0 poisoned, 1 charges",
 	}})
 }
 

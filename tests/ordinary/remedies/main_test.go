@@ -1,6 +1,6 @@
 // Package remedies_test follows the manual's advice literally. Each page has a file with a table of [remedy] cases.
 //
-// `make docs` fails if a case's quote is gone from its page, or if a table of remedies has a row without a case.
+// `make docs` fails if a case's heading is gone from its page, or if a section with a table of remedies has no case.
 package remedies_test
 
 import (
@@ -21,10 +21,9 @@ func TestMain(m *testing.M) {
 type remedy struct {
 	name string
 
-	// page is the path of a Markdown file in the repository. Each quote occurs there once, apart from line breaks and
-	// the targets of links. Both must be string literals, because `make docs` reads this source.
-	page   string
-	quotes []string
+	// sections are the headings that give the advice, as links from the top of the repository. They must be string
+	// literals, because `make docs` reads this source.
+	sections []string
 
 	// engines is nil for all engines. If it leaves an engine out, the page must say why.
 	engines []testdb.Engine

@@ -23,11 +23,10 @@ func TestMonitoring(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "tracing each attempt",
-		page:   "docs/monitoring.md",
-		quotes: []string{"Each attempt is a `process` span"},
-		run:    traceEachAttempt,
-		want:   allOutputsOnce,
+		name:     "tracing each attempt",
+		sections: []string{"docs/monitoring.md#tracing"},
+		run:      traceEachAttempt,
+		want:     allOutputsOnce,
 	}})
 }
 

@@ -21,11 +21,10 @@ func TestTheSearchForAPerson(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "skips encoded payloads",
-		page:   "docs/operations.md",
-		quotes: []string{"skips base64, Kafka record keys, and compressed and encrypted payloads"},
-		run:    searchEncodedPayloads,
-		want:   "clear",
+		name:     "skips encoded payloads",
+		sections: []string{"docs/operations.md#an-erasure-request"},
+		run:      searchEncodedPayloads,
+		want:     "clear",
 	}})
 }
 

@@ -19,11 +19,10 @@ func TestOperatingAService(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "emptying the tables between tests",
-		page:   "docs/recipes.md",
-		quotes: []string{"empty the inbox's tables with `DELETE`, except for `inbox_migrations`"},
-		run:    emptyTheTables,
-		want:   "map[0:5]",
+		name:     "emptying the tables between tests",
+		sections: []string{"docs/recipes.md#testing"},
+		run:      emptyTheTables,
+		want:     "map[0:5]",
 	}, {
 		name:    "serving stored messages as before", // the doctor's finding unserved-messages
 		run:     serveStoredMessagesAgain,
@@ -35,13 +34,12 @@ func TestOperatingAService(t *testing.T) {
 		problem: "map[billing:1]",
 		want:    "map[billing:1 shipping:1]",
 	}, {
-		name:    "one transaction around a loop",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"put one `BeginTx` around the loop"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     insertInALoop,
-		problem: "100 rows in 100 subtransactions",
-		want:    "100 rows in 1 subtransactions",
+		name:     "one transaction around a loop",
+		sections: []string{"docs/rare-cases.md#very-many-transactions-in-one-handler"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      insertInALoop,
+		problem:  "100 rows in 100 subtransactions",
+		want:     "100 rows in 1 subtransactions",
 	}})
 }
 

@@ -20,28 +20,22 @@ func TestOrderOnAPreset(t *testing.T) {
 	}
 
 	follow(t, []remedy{{
-		name: "a key under the middleware",
-		page: "docs/order.md",
-		quotes: []string{
-			"Change nothing. | Give the preset the key.",
-			"Pass it to both the publisher and the subscriber.",
-		},
-		run:  orderPresetUnderMiddleware,
-		want: allOnce,
+		name:     "a key under the middleware",
+		sections: []string{"docs/order.md#choose-your-setup"},
+		run:      orderPresetUnderMiddleware,
+		want:     allOnce,
 	}, {
-		name:    "a key under AddHandler",
-		page:    "docs/order.md",
-		quotes:  []string{"Pass both options, as above. | Give the preset the key."},
-		run:     orderPresetUnderAddHandler,
-		problem: "out of order",
-		want:    allOnce,
+		name:     "a key under AddHandler",
+		sections: []string{"docs/order.md#choose-your-setup"},
+		run:      orderPresetUnderAddHandler,
+		problem:  "out of order",
+		want:     allOnce,
 	}, {
-		name:    "a key under Subscriber",
-		page:    "docs/order.md",
-		quotes:  []string{"Pass `inbox.WithOrderingKey`. | Give the preset the key."},
-		run:     orderPresetUnderSubscriber,
-		problem: "out of order",
-		want:    allOnce,
+		name:     "a key under Subscriber",
+		sections: []string{"docs/order.md#choose-your-setup"},
+		run:      orderPresetUnderSubscriber,
+		problem:  "out of order",
+		want:     allOnce,
 	}})
 }
 

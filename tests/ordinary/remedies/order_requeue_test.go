@@ -19,12 +19,11 @@ func TestRequeueingInSeveralSteps(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "behind a pause",
-		page:    "docs/order.md",
-		quotes:  []string{"To requeue in several steps, pause the consumer first, and wait a few seconds for the pause to reach every process."},
-		run:     requeueTheNewerLetterFirst,
-		problem: "[1 0]",
-		want:    "[0 1]",
+		name:     "behind a pause",
+		sections: []string{"docs/order.md#order-of-stored-messages"},
+		run:      requeueTheNewerLetterFirst,
+		problem:  "[1 0]",
+		want:     "[0 1]",
 	}})
 }
 

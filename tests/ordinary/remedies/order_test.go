@@ -18,9 +18,8 @@ func TestOrder(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "keeping the order of the subscriber",
-		page:   "docs/order.md",
-		quotes: []string{"Change nothing."},
+		name:     "keeping the order of the subscriber",
+		sections: []string{"docs/order.md#choose-your-setup"},
 		run: func(_ *testing.T, s *shop) string {
 			calls := &callsByKey{shop: s, keyOf: orderingAccount}
 
@@ -37,9 +36,8 @@ func TestOrder(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name:   "giving Subscriber a key",
-		page:   "docs/order.md",
-		quotes: []string{"Pass `inbox.WithOrderingKey`."},
+		name:     "giving Subscriber a key",
+		sections: []string{"docs/order.md#choose-your-setup"},
 		run: func(_ *testing.T, s *shop) string {
 			var opts []inbox.SubscriberOption
 			if s.follows {
@@ -58,9 +56,8 @@ func TestOrder(t *testing.T) {
 		problem: "out of order",
 		want:    allOnce,
 	}, {
-		name:   "giving all messages one key",
-		page:   "docs/order.md",
-		quotes: []string{"return the same non-empty key for every message"},
+		name:     "giving all messages one key",
+		sections: []string{"docs/order.md#one-call-at-a-time"},
 		run: func(_ *testing.T, s *shop) string {
 			calls := &callsByKey{shop: s, keyOf: func(*message.Message) string { return "all" }}
 
@@ -74,13 +71,8 @@ func TestOrder(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name: "blocking a key with a dead letter",
-		page: "docs/order.md",
-		quotes: []string{
-			"Pass both options, as above.",
-			"skip `PoisonQueue`",
-			"stays blocked until you requeue or discard the dead letter",
-		},
+		name:     "blocking a key with a dead letter",
+		sections: []string{"docs/order.md#choose-your-setup", "docs/order.md#a-failed-message-holds-its-key"},
 		run: func(t *testing.T, s *shop) string {
 			letter := s.dayWithDeadLetter(rejectOrderZero,
 				inbox.WithStoreOnFailure(), inbox.WithOrderingKey(orderingAccount), inbox.WithStrictOrder())
@@ -94,9 +86,8 @@ func TestOrder(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 1 poisoned",
 	}, {
-		name:   "publishing a copy with its context",
-		page:   "docs/order.md",
-		quotes: []string{"next := msg.CopyWithContext()"},
+		name:     "publishing a copy with its context",
+		sections: []string{"docs/order.md#copied-metadata-on-kafka"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.start(func(msg *message.Message) error {

@@ -18,13 +18,12 @@ func TestMovingAnOutbox(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "deleting old rows",
-		page:    "docs/outputs.md",
-		quotes:  []string{"delete the rows that are older than both the dump and the receivers' retention"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     resetMovedOutbox,
-		problem: "3 effects, 1 repeated, 0 poisoned",
-		want:    "3 effects, 0 repeated, 0 poisoned",
+		name:     "deleting old rows",
+		sections: []string{"docs/outputs.md#moving-an-outbox"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      resetMovedOutbox,
+		problem:  "3 effects, 1 repeated, 0 poisoned",
+		want:     "3 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

@@ -17,19 +17,17 @@ func TestALoopThatAckedEveryError(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "and a poison queue",
-		page:    "docs/recipes.md",
-		quotes:  []string{"pass a `PoisonQueue` to `FailuresOnly` in place of the nil"},
-		run:     ackEveryError,
-		problem: "[nacked nacked nacked], 0 poisoned",
-		want:    "[acked acked acked], 3 poisoned",
+		name:     "and a poison queue",
+		sections: []string{"docs/recipes.md#subscribe-loops-without-a-router"},
+		run:      ackEveryError,
+		problem:  "[nacked nacked nacked], 0 poisoned",
+		want:     "[acked acked acked], 3 poisoned",
 	}, {
-		name:    "and Retry behind that queue",
-		page:    "docs/recipes.md",
-		quotes:  []string{"Without `Retry`, **every first failure is poisoned**."},
-		run:     failOnceInALoop,
-		problem: "0 effects, 0 repeated, 1 poisoned",
-		want:    "1 effects, 0 repeated, 0 poisoned",
+		name:     "and Retry behind that queue",
+		sections: []string{"docs/recipes.md#subscribe-loops-without-a-router"},
+		run:      failOnceInALoop,
+		problem:  "0 effects, 0 repeated, 1 poisoned",
+		want:     "1 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

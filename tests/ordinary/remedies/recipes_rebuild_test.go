@@ -24,43 +24,38 @@ func TestRebuildingAReadModel(t *testing.T) {
 	const rebuilt = "8 rows, 0 stranded, view is retired"
 
 	followInBothWirings(t, []remedy{{
-		name:    "under the middleware",
-		page:    "docs/recipes.md",
-		quotes:  []string{"Give the handler a new name, which has no records.", "Wait until `inbox unpublished` lists nothing", "Run `inbox mark view retired`"},
-		run:     rebuild{add: addPlainView, mistake: keepingTheName}.run,
-		problem: "0 rows, 0 stranded, view is not retired",
-		want:    rebuilt,
+		name:     "under the middleware",
+		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		run:      rebuild{add: addPlainView, mistake: keepingTheName}.run,
+		problem:  "0 rows, 0 stranded, view is not retired",
+		want:     rebuilt,
 	}, {
-		name:    "under AddHandler",
-		page:    "docs/recipes.md",
-		quotes:  []string{"run `inbox cancel --consumer view --all --yes` and `inbox discard --consumer view --all --yes`"},
-		run:     rebuild{add: addRetriedView, isStored: true, mistake: keepingStoredMessages}.run,
-		problem: "8 rows, 2 stranded, view is retired",
-		want:    rebuilt,
+		name:     "under AddHandler",
+		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		run:      rebuild{add: addRetriedView, isStored: true, mistake: keepingStoredMessages}.run,
+		problem:  "8 rows, 2 stranded, view is retired",
+		want:     rebuilt,
 	}, {
-		name:    "under Subscriber",
-		page:    "docs/recipes.md",
-		quotes:  []string{"also in `ib.Subscriber`", "leave `WithRefuseOlderThan` out until it has caught up."},
-		run:     rebuild{add: addStoredView, isStored: true, mistake: refusingOldEvents}.run,
-		problem: "0 rows, 0 stranded, view is retired",
-		want:    rebuilt,
+		name:     "under Subscriber",
+		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		run:      rebuild{add: addStoredView, isStored: true, mistake: refusingOldEvents}.run,
+		problem:  "0 rows, 0 stranded, view is retired",
+		want:     rebuilt,
 	}, {
-		name:    "despite renamed-consumer",
-		page:    "docs/warnings.md",
-		quotes:  []string{"unless it is to rebuild a read model from those events", "because the former identity would skip every event"},
-		run:     rebuild{add: addPlainView, mistake: declaringTheFormerName}.run,
-		problem: "0 rows, 0 stranded, view is retired",
-		want:    rebuilt,
+		name:     "despite renamed-consumer",
+		sections: []string{"docs/warnings.md#a-changed-identity"},
+		run:      rebuild{add: addPlainView, mistake: declaringTheFormerName}.run,
+		problem:  "0 rows, 0 stranded, view is retired",
+		want:     rebuilt,
 	}})
 
 	follow(t, []remedy{{
-		name:    "with its isolation level",
-		page:    "docs/recipes.md",
-		quotes:  []string{"in `WithConsumerTxOptions` and in a filter"},
-		engines: []testdb.Engine{testdb.PQ}, // the other engines cannot report a transaction's level
-		run:     renameWithAnIsolationLevel,
-		problem: "read committed",
-		want:    "serializable",
+		name:     "with its isolation level",
+		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		engines:  []testdb.Engine{testdb.PQ}, // the other engines cannot report a transaction's level
+		run:      renameWithAnIsolationLevel,
+		problem:  "read committed",
+		want:     "serializable",
 	}})
 }
 

@@ -20,22 +20,16 @@ func TestRecipesForRequests(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name: "registering a webhook",
-		page: "docs/recipes.md",
-		quotes: []string{
-			"with the URL's path as its topic and `inbox.WithoutOrder()`, and skip the router's middlewares.",
-			"Call `StartHTTPServer` once the router runs.",
-			"status 200 once the event is committed or stored for a retry",
-		},
-		run:  receiveWebhooks,
-		want: "1 effects, 0 repeated, 0 poisoned, 1 stored",
+		name:     "registering a webhook",
+		sections: []string{"docs/recipes.md#webhooks"},
+		run:      receiveWebhooks,
+		want:     "1 effects, 0 repeated, 0 poisoned, 1 stored",
 	}, {
-		name:    "a refused message in the outbox",
-		page:    "docs/recipes.md",
-		quotes:  []string{"blocks later messages, and on MariaDB also the requests that publish"},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
-		run:     publishBehindARefusedMessage,
-		want:    "[0 1]",
+		name:     "a refused message in the outbox",
+		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:      publishBehindARefusedMessage,
+		want:     "[0 1]",
 	}})
 }
 

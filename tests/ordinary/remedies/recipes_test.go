@@ -26,24 +26,21 @@ func TestRecipes(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "limiting calls across replicas",
-		page:   "docs/recipes.md",
-		quotes: []string{"pass `inbox.WithOrderingKey(fiveKeys)` to `ib.Subscriber`"},
-		run:    limitCallsOfTwoReplicas,
-		want:   "16 effects, 0 repeated, 0 poisoned, 0 calls over the limit",
+		name:     "limiting calls across replicas",
+		sections: []string{"docs/recipes.md#limit-calls-across-replicas"},
+		run:      limitCallsOfTwoReplicas,
+		want:     "16 effects, 0 repeated, 0 poisoned, 0 calls over the limit",
 	}, {
-		name:    "publishing from web requests",
-		page:    "docs/recipes.md",
-		quotes:  []string{"In each request, publish through `publisher(tx)` before you commit."},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
-		run:     publishFromWebRequests,
-		problem: allOnce + ", 16 invoices",
-		want:    allOutputsOnce,
+		name:     "publishing from web requests",
+		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:      publishFromWebRequests,
+		problem:  allOnce + ", 16 invoices",
+		want:     allOutputsOnce,
 	}, {
-		name:    "returning messages to the outbox",
-		page:    "docs/outputs.md",
-		quotes:  []string{"pass that recipe's `publisher` method to `inbox.WithOutbox`"},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		name:     "returning messages to the outbox",
+		sections: []string{"docs/outputs.md#inside-the-transaction"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run: func(t *testing.T, s *shop) string {
 			s.open(inbox.WithOutbox(startSQLOutbox(t, s).publisher))
 			s.startReturningOutputs()
@@ -54,9 +51,8 @@ func TestRecipes(t *testing.T) {
 		},
 		want: allOutputsOnce,
 	}, {
-		name:   "the place of Pick",
-		page:   "docs/recipes.md",
-		quotes: []string{"takes the place of `ib.Middleware`, after `Retry` and before `Timeout`"},
+		name:     "the place of Pick",
+		sections: []string{"docs/recipes.md#many-databases"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 
@@ -69,9 +65,8 @@ func TestRecipes(t *testing.T) {
 		},
 		want: allOutputsOnce,
 	}, {
-		name:   "a poison queue on the publisher that fx has wrapped",
-		page:   "docs/recipes.md",
-		quotes: []string{"move all their calls of `router.AddMiddleware` into `setUpRouter`"},
+		name:     "a poison queue on the publisher that fx has wrapped",
+		sections: []string{"docs/recipes.md#fx"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 
@@ -86,9 +81,8 @@ func TestRecipes(t *testing.T) {
 		},
 		want: "0 effects, 0 repeated, 8 poisoned",
 	}, {
-		name:   "background work without the plugin",
-		page:   "docs/recipes.md",
-		quotes: []string{"with `WithConsumer`, `WithSource` and `ib.Run`"},
+		name:     "background work without the plugin",
+		sections: []string{"docs/recipes.md#subscribe-loops-without-a-router"},
 		run: func(t *testing.T, s *shop) string {
 			repair := s.failOutputs("no connection")
 			s.open(fixture.Consumer("billing"), fixture.Source("orders"))

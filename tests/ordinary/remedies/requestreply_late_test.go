@@ -17,21 +17,16 @@ func TestACommandWhoseCallerHasGivenUp(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:   "using Replies with a request id",
-		page:   "docs/request-reply.md",
-		quotes: []string{"**A command can run after its caller has given up**", "Either use `Replies` with a request id"},
+		name:     "using Replies with a request id",
+		sections: []string{"docs/request-reply.md#repeated-requests"},
 		run: func(t *testing.T, s *shop) string {
 			return impatientCaller{usesReplies: s.follows, hasRequestID: s.follows}.run(t, s)
 		},
 		problem: "3 orders, error: false",
 		want:    "1 orders, error: false",
 	}, {
-		name: "checking the deadline",
-		page: "docs/request-reply.md",
-		quotes: []string{
-			"if the backend already has `AckCommandErrors`, let the handler first return an error if the command's deadline, a field that the caller sets, has passed",
-			"without `Replies`, its error logs `early-reply`",
-		},
+		name:     "checking the deadline",
+		sections: []string{"docs/request-reply.md#repeated-requests"},
 		run: func(t *testing.T, s *shop) string {
 			result := impatientCaller{checksDeadline: true}.run(t, s)
 			s.awaitWarning("early-reply")
@@ -45,9 +40,8 @@ func TestACommandWhoseCallerHasGivenUp(t *testing.T) {
 		run:  impatientCaller{usesReplies: true, checksDeadline: true}.run,
 		want: "1 orders, error: false",
 	}, {
-		name:   "doing both",
-		page:   "docs/request-reply.md",
-		quotes: []string{"Do not do both, because every repetition would get that error"},
+		name:     "doing both",
+		sections: []string{"docs/request-reply.md#repeated-requests"},
 		run: func(t *testing.T, s *shop) string {
 			s.expected = []string{"id-collision"} // each try has another deadline
 
@@ -117,9 +111,8 @@ func TestASavedReply(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "is clear text",
-		page:   "docs/request-reply.md",
-		quotes: []string{"A saved reply stays as clear text"},
+		name:     "is clear text",
+		sections: []string{"docs/request-reply.md#repeated-requests"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			desk := newReservationDesk(t, s, deskConfig{usesReplies: true, reserve: s.reserveAndFailOnce})

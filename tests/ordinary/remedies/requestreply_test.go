@@ -25,32 +25,22 @@ func TestRequestReply(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name: "hearing only the final result",
-		page: "docs/request-reply.md",
-		quotes: []string{
-			"Make the handlers skip `Retry`, `PoisonQueue` and `Timeout`, and pass `cqrsinbox.Replies`",
-		},
-		run:     func(t *testing.T, s *shop) string { return sendReservations(t, s, false) },
-		problem: allOnce + ", 8 errors",
-		want:    allOnce + ", 0 errors",
+		name:     "hearing only the final result",
+		sections: []string{"docs/request-reply.md#with-the-inboxs-retries"},
+		run:      func(t *testing.T, s *shop) string { return sendReservations(t, s, false) },
+		problem:  allOnce + ", 8 errors",
+		want:     allOnce + ", 0 errors",
 	}, {
-		name:    "undoing an acked failure",
-		page:    "docs/request-reply.md",
-		quotes:  []string{"With `AckCommandErrors`, a failed handler's writes are committed."},
-		run:     func(t *testing.T, s *shop) string { return sendReservations(t, s, true) },
-		problem: allOnce + ", 8 errors",
-		want:    "0 effects, 0 repeated, 0 poisoned, 8 errors",
+		name:     "undoing an acked failure",
+		sections: []string{"docs/request-reply.md#with-the-middleware"},
+		run:      func(t *testing.T, s *shop) string { return sendReservations(t, s, true) },
+		problem:  allOnce + ", 8 errors",
+		want:     "0 effects, 0 repeated, 0 poisoned, 8 errors",
 	}, {
-		name: "a request to the handler's own service",
-		page: "docs/request-reply.md",
-		quotes: []string{
-			"use `Subscriber` without `ib.Middleware`, and send the request before `inbox.InTx`",
-			"copy it to the metadata `event_id` in the command bus's `OnSend`",
-			"Only `cqrsinbox.Replies` answers a resent command",
-			"derive its `event_id` from the event",
-		},
-		run:  reserveFromHandler,
-		want: "16 effects, 0 repeated, 0 poisoned",
+		name:     "a request to the handler's own service",
+		sections: []string{"docs/request-reply.md#the-size-of-the-pool", "docs/request-reply.md#repeated-requests", "docs/request-reply.md#a-handlers-own-requests"},
+		run:      reserveFromHandler,
+		want:     "16 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

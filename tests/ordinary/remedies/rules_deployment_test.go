@@ -17,26 +17,23 @@ func TestDeployment(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "probing the inbox",
-		page:    "docs/wiring.md",
-		quotes:  []string{"In the readiness probe, check `ib.Ready`"},
-		run:     probeAroundAnOutage,
-		problem: "ready in an outage: true",
-		want:    "ready in an outage: false",
+		name:     "probing the inbox",
+		sections: []string{"docs/wiring.md#probes"},
+		run:      probeAroundAnOutage,
+		problem:  "ready in an outage: true",
+		want:     "ready in an outage: false",
 	}, {
-		name:    "keeping records until the redelivery",
-		page:    "docs/rules.md",
-		quotes:  []string{"**The retention is longer than any redelivery**, in every process."},
-		run:     redeliverAfterTheCleanup,
-		problem: "8 effects, 8 repeated, 0 poisoned",
-		want:    allOnce,
+		name:     "keeping records until the redelivery",
+		sections: []string{"docs/rules.md#every-service"},
+		run:      redeliverAfterTheCleanup,
+		problem:  "8 effects, 8 repeated, 0 poisoned",
+		want:     allOnce,
 	}, {
-		name:    "importing processed ids",
-		page:    "docs/renaming.md",
-		quotes:  []string{"import these ids so that the inbox skips their redeliveries"},
-		run:     adoptWithProcessedIDs,
-		problem: "8 effects, 4 repeated, 0 poisoned",
-		want:    allOnce,
+		name:     "importing processed ids",
+		sections: []string{"docs/renaming.md#moving-in-from-another-inbox"},
+		run:      adoptWithProcessedIDs,
+		problem:  "8 effects, 4 repeated, 0 poisoned",
+		want:     allOnce,
 	}})
 }
 

@@ -10,9 +10,8 @@ func TestBatchingWithTheRoutersMiddlewares(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "batching",
-		page:   "docs/scale.md",
-		quotes: []string{"Add `WithBatching`."},
+		name:     "batching",
+		sections: []string{"docs/scale.md#throughput-and-scale"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open(inbox.WithBatching(256))
 			s.start(s.chargeWithOutput)

@@ -10,12 +10,11 @@ func TestSecurity(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "separating producers",
-		page:    "docs/security.md",
-		quotes:  []string{"give each a topic to which only it may publish, and a handler with its own consumer name"},
-		run:     separateTwoProducersOfOneID,
-		problem: "1 effects, 0 repeated, 0 poisoned",
-		want:    "2 effects, 0 repeated, 0 poisoned",
+		name:     "separating producers",
+		sections: []string{"docs/security.md#trust-in-producers"},
+		run:      separateTwoProducersOfOneID,
+		problem:  "1 effects, 0 repeated, 0 poisoned",
+		want:     "2 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

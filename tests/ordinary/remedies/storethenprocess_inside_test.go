@@ -22,34 +22,30 @@ func TestAMiddlewareBesideASlowHandler(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:    "that begins a transaction",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"`Recoverer` and `CorrelationID` keep their places", "needs two changes"},
-		run:     insideMiddleware{kind: beginsATransaction}.run,
-		problem: "map[plain:1], 0 outputs, 1 dead letters",
-		want:    "map[plain:1 slow:1], 0 outputs, 0 dead letters",
+		name:     "that begins a transaction",
+		sections: []string{"docs/store-then-process.md#add-it"},
+		run:      insideMiddleware{kind: beginsATransaction}.run,
+		problem:  "map[plain:1], 0 outputs, 1 dead letters",
+		want:     "map[plain:1 slow:1], 0 outputs, 0 dead letters",
 	}, {
-		name:    "that publishes collected events",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"On the router, wrap it in `inbox.PlainOnly`", "In the slow handler, call it inside `InTx`."},
-		run:     insideMiddleware{kind: publishesCollected}.run,
-		problem: "map[plain:1 slow:1], 1 outputs, 0 dead letters",
-		want:    "map[plain:1 slow:1], 2 outputs, 0 dead letters",
+		name:     "that publishes collected events",
+		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		run:      insideMiddleware{kind: publishesCollected}.run,
+		problem:  "map[plain:1 slow:1], 1 outputs, 0 dead letters",
+		want:     "map[plain:1 slow:1], 2 outputs, 0 dead letters",
 	}, {
-		name:    "that sets a tenant",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"**can lose rows or messages without an error**", "A read before `InTx` still lacks the middleware"},
-		engines: testdb.Postgres, // tenants.md sets a tenant only there
-		run:     insideMiddleware{kind: setsATenant}.run,
-		problem: "map[plain:1], 0 outputs, 0 dead letters",
-		want:    "map[plain:1 slow:1], 0 outputs, 0 dead letters",
+		name:     "that sets a tenant",
+		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		engines:  testdb.Postgres, // tenants.md sets a tenant only there
+		run:      insideMiddleware{kind: setsATenant}.run,
+		problem:  "map[plain:1], 0 outputs, 0 dead letters",
+		want:     "map[plain:1 slow:1], 0 outputs, 0 dead letters",
 	}, {
-		name:    "behind the handler's own ib.Middleware",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"give it `AddMiddleware(ib.Middleware, m)`"},
-		run:     insideMiddleware{kind: publishesCollected, hasOwnTx: true}.run,
-		problem: "map[plain:1 slow:1], 1 outputs, 0 dead letters",
-		want:    "map[plain:1 slow:1], 2 outputs, 0 dead letters",
+		name:     "behind the handler's own ib.Middleware",
+		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		run:      insideMiddleware{kind: publishesCollected, hasOwnTx: true}.run,
+		problem:  "map[plain:1 slow:1], 1 outputs, 0 dead letters",
+		want:     "map[plain:1 slow:1], 2 outputs, 0 dead letters",
 	}})
 }
 

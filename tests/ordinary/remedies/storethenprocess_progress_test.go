@@ -17,19 +17,17 @@ func TestAJobThatShowsItsProgress(t *testing.T) {
 	const once = "users saw [1 1], map[100:1 50:1 result:1]"
 
 	follow(t, []remedy{{
-		name:    "instead of the middleware",
-		page:    "docs/handlers.md",
-		quotes:  []string{"Run the job under `Subscriber`."},
-		run:     runAJobTwice(),
-		problem: "users saw [0 0], map[100:1 50:1 result:1]",
-		want:    once,
+		name:     "instead of the middleware",
+		sections: []string{"docs/handlers.md#who-must-see-the-work-before-the-handler-returns"},
+		run:      runAJobTwice(),
+		problem:  "users saw [0 0], map[100:1 50:1 result:1]",
+		want:     once,
 	}, {
-		name:    "instead of leaving the handler out",
-		page:    "docs/store-then-process.md",
-		quotes:  []string{"a duplicate of the finished job does nothing", "Do not name such a handler in `WithoutHandlers`"},
-		run:     runAJobTwice(inbox.WithoutHandlers("billing")),
-		problem: "users saw [1 1 2 2], map[100:2 50:2 result:2]",
-		want:    once,
+		name:     "instead of leaving the handler out",
+		sections: []string{"docs/store-then-process.md#a-job-that-shows-its-progress"},
+		run:      runAJobTwice(inbox.WithoutHandlers("billing")),
+		problem:  "users saw [1 1 2 2], map[100:2 50:2 result:2]",
+		want:     once,
 	}})
 }
 

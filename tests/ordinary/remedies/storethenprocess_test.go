@@ -23,15 +23,8 @@ func TestStoreThenProcess(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name: "paying once beside a plain handler",
-		page: "docs/store-then-process.md",
-		quotes: []string{
-			"a bare `PoisonQueue` would **poison every first failure**",
-			"still charges each customer once",
-			"Send it `inbox.KeyOf(event)`",
-			"Each call needs its own name",
-			"call it once and last",
-		},
+		name:     "paying once beside a plain handler",
+		sections: []string{"docs/store-then-process.md#add-it", "docs/store-then-process.md#calls-to-other-services", "docs/store-then-process.md#idempotency-keys", "docs/store-then-process.md#once", "docs/store-then-process.md#intx"},
 		run: func(t *testing.T, s *shop) string {
 			var charges sync.Map // the idempotency key of each order
 
@@ -72,9 +65,8 @@ func TestStoreThenProcess(t *testing.T) {
 		problem: "complete: false",
 		want:    "complete: true",
 	}, {
-		name:   "giving the middleware to a handler without InTx",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"give it `AddMiddleware(ib.Middleware)`, after the router has got its middlewares"},
+		name:     "giving the middleware to a handler without InTx",
+		sections: []string{"docs/store-then-process.md#add-it"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -91,9 +83,8 @@ func TestStoreThenProcess(t *testing.T) {
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
 	}, {
-		name:   "giving the middleware to a handler that only publishes",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"publishes or returns messages outside `InTx`"},
+		name:     "giving the middleware to a handler that only publishes",
+		sections: []string{"docs/store-then-process.md#add-it"},
 		run: func(t *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -115,9 +106,8 @@ func TestStoreThenProcess(t *testing.T) {
 		problem: "extra receipts: true",
 		want:    "extra receipts: false",
 	}, {
-		name:   "skipping a stored event",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"so that the inbox can save the handler's errors"},
+		name:     "skipping a stored event",
+		sections: []string{"docs/store-then-process.md#add-it"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 			s.addSlowHandler(s.callThenWrite(func(msg *message.Message) error {
@@ -134,9 +124,8 @@ func TestStoreThenProcess(t *testing.T) {
 		},
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "publishing inside InTx",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"Publish through `ib.Publisher` inside `InTx`"},
+		name:     "publishing inside InTx",
+		sections: []string{"docs/store-then-process.md#outputs"},
 		run: func(t *testing.T, s *shop) string {
 			s.openForSlowHandler()
 			s.addSlowHandler(func(msg *message.Message) error {
@@ -154,9 +143,8 @@ func TestStoreThenProcess(t *testing.T) {
 		},
 		want: "extra receipts: false",
 	}, {
-		name:   "limiting an attempt",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"`WithHandlerTimeout` limits each attempt"},
+		name:     "limiting an attempt",
+		sections: []string{"docs/store-then-process.md#hung-handlers"},
 		run: func(_ *testing.T, s *shop) string {
 			var hung atomic.Bool
 
@@ -179,9 +167,8 @@ func TestStoreThenProcess(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name:   "delaying a message",
-		page:   "docs/store-then-process.md",
-		quotes: []string{"waits in the database until it is due"},
+		name:     "delaying a message",
+		sections: []string{"docs/store-then-process.md#delayed-messages"},
 		run: func(t *testing.T, s *shop) string {
 			reminder := newOrder(-1)
 			delay.Message(reminder, delay.For(24*time.Hour))
@@ -199,13 +186,8 @@ func TestStoreThenProcess(t *testing.T) {
 		},
 		want: allOnce,
 	}, {
-		name: "moving from Subscriber to the middleware",
-		page: "docs/store-then-process.md",
-		quotes: []string{
-			"Keep the handler's name",
-			"move to `AddHandler` first",
-			"An interrupted event is handled after the restart.",
-		},
+		name:     "moving from Subscriber to the middleware",
+		sections: []string{"docs/store-then-process.md#moving-between-the-modes", "docs/store-then-process.md#shutdown"},
 		run: func(t *testing.T, s *shop) string {
 			s.pool.SetDuration(t, "CloseGrace", 10*time.Millisecond)
 			s.openForSlowHandler()

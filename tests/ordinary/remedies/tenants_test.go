@@ -17,13 +17,12 @@ func TestTenants(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "setting the tenant in the transaction",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Set the tenant in the transaction"},
-		engines: []testdb.Engine{testdb.PGX},
-		run:     tenantInHook,
-		problem: "0 effects, 0 repeated, 0 poisoned",
-		want:    allOnce,
+		name:     "setting the tenant in the transaction",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		engines:  []testdb.Engine{testdb.PGX},
+		run:      tenantInHook,
+		problem:  "0 effects, 0 repeated, 0 poisoned",
+		want:     allOnce,
 	}})
 }
 

@@ -20,19 +20,17 @@ func TestToolsAroundAService(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "a webhook that has become a dead letter", // ThrillhouseBot 89
-		page:    "docs/recipes.md",
-		quotes:  []string{"gets status 200, and is skipped as a duplicate. Run `inbox requeue` instead"},
-		run:     repairAWebhook,
-		problem: "map[]",
-		want:    "map[push:1]",
+		name:     "a webhook that has become a dead letter", // ThrillhouseBot 89
+		sections: []string{"docs/recipes.md#webhooks"},
+		run:      repairAWebhook,
+		problem:  "map[]",
+		want:     "map[push:1]",
 	}, {
-		name:    "the rollbacks of a readiness probe",
-		page:    "docs/wiring.md",
-		quotes:  []string{"Each `ib.Ready` rolls back a test write", "subtract one rollback per probe"},
-		engines: testdb.Postgres,
-		run:     countRollbacksOfProbes,
-		want:    "10 probes, 10 rollbacks",
+		name:     "the rollbacks of a readiness probe",
+		sections: []string{"docs/wiring.md#probes"},
+		engines:  testdb.Postgres,
+		run:      countRollbacksOfProbes,
+		want:     "10 probes, 10 rollbacks",
 	}})
 }
 

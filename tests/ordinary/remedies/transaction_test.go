@@ -23,35 +23,31 @@ func TestTheHandlersTransaction(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "replacing watermill-sql's transaction",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Run the handler's statements on `ib.DB()` instead of that transaction."},
-		engines: []testdb.Engine{testdb.MySQL, testdb.PQ},
-		run:     chargeBehindWatermillSQL,
-		problem: "0 effects, 0 repeated, 8 poisoned",
-		want:    allOnce,
+		name:     "replacing watermill-sql's transaction",
+		sections: []string{"docs/rare-cases.md#a-transaction-around-the-handler"},
+		engines:  []testdb.Engine{testdb.MySQL, testdb.PQ},
+		run:      chargeBehindWatermillSQL,
+		problem:  "0 effects, 0 repeated, 8 poisoned",
+		want:     allOnce,
 	}, {
-		name:    "sending no COMMIT statement",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"**Do not end the transaction**"},
-		engines: []testdb.Engine{testdb.PQ}, // MySQL repeats the committed part instead
-		run:     commitHalfway,
-		problem: "8 effects, 0 repeated, 0 poisoned",
-		want:    "16 effects, 0 repeated, 0 poisoned",
+		name:     "sending no COMMIT statement",
+		sections: []string{"docs/data-layers.md#what-a-handler-may-do"},
+		engines:  []testdb.Engine{testdb.PQ}, // MySQL repeats the committed part instead
+		run:      commitHalfway,
+		problem:  "8 effects, 0 repeated, 0 poisoned",
+		want:     "16 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "wrapping the driver's error",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"return the driver's error, or wrap it with `%w`"},
-		run:     wrapAConflict,
-		problem: "Retry saw the conflict: true",
-		want:    "Retry saw the conflict: false",
+		name:     "wrapping the driver's error",
+		sections: []string{"docs/data-layers.md#deadlocks"},
+		run:      wrapAConflict,
+		problem:  "Retry saw the conflict: true",
+		want:     "Retry saw the conflict: false",
 	}, {
-		name:    "opening sqlx on ib.DB",
-		page:    "docs/data-layers.md",
-		quotes:  []string{"`db.DB = ib.DB()`"},
-		run:     chargeWithSqlx,
-		problem: "8 effects, 8 repeated, 0 poisoned",
-		want:    allOnce,
+		name:     "opening sqlx on ib.DB",
+		sections: []string{"docs/data-layers.md#set-up"},
+		run:      chargeWithSqlx,
+		problem:  "8 effects, 8 repeated, 0 poisoned",
+		want:     allOnce,
 	}})
 }
 

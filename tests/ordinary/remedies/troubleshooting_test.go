@@ -21,32 +21,28 @@ func TestTroubleshooting(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "setting one message aside",
-		page:   "docs/troubleshooting.md",
-		quotes: []string{"let the handler begin by returning an error for that message's id"},
-		run:    setOneMessageAsideUntilItsFix,
-		want:   "8 effects, 0 repeated, 1 poisoned, then 9 effects, 0 repeated, 1 poisoned",
+		name:     "setting one message aside",
+		sections: []string{"docs/troubleshooting.md#removing-a-message-by-hand"},
+		run:      setOneMessageAsideUntilItsFix,
+		want:     "8 effects, 0 repeated, 1 poisoned, then 9 effects, 0 repeated, 1 poisoned",
 	}, {
-		name:   "recovering poisoned messages",
-		page:   "docs/operations.md",
-		quotes: []string{"republish the poisoned messages to their original topic, with the same UUIDs and metadata"},
-		run:    republishPoisonedAfterTheFix,
-		want:   "8 effects, 0 repeated, 8 poisoned",
+		name:     "recovering poisoned messages",
+		sections: []string{"docs/operations.md#dead-letters-from-list-to-requeue"},
+		run:      republishPoisonedAfterTheFix,
+		want:     "8 effects, 0 repeated, 8 poisoned",
 	}, {
-		name:   "recovering a message without an id",
-		page:   "docs/troubleshooting.md",
-		quotes: []string{"republish each poisoned event once with an id"},
-		run:    republishPoisonedWithAnID,
-		want:   "9 effects, 0 repeated, 1 poisoned",
+		name:     "recovering a message without an id",
+		sections: []string{"docs/troubleshooting.md#a-consumer-is-stuck"},
+		run:      republishPoisonedWithAnID,
+		want:     "9 effects, 0 repeated, 1 poisoned",
 	}})
 
 	if servers.Included(t, "nats") {
 		follow(t, []remedy{{
-			name:   "setting an unreadable message aside",
-			page:   "docs/troubleshooting.md",
-			quotes: []string{"let it return the raw bytes under a new UUID"},
-			run:    setAnUnreadableMessageAside,
-			want:   "not gob",
+			name:     "setting an unreadable message aside",
+			sections: []string{"docs/troubleshooting.md#removing-a-message-by-hand"},
+			run:      setAnUnreadableMessageAside,
+			want:     "not gob",
 		}})
 	}
 }

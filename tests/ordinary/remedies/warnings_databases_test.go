@@ -21,40 +21,35 @@ func TestWorkBesideTheTransaction(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "pool-write",
-		page:    "docs/warnings.md",
-		quotes:  []string{"For another database, make the write idempotent, and pass `inbox.WithoutTx(ctx)`."},
-		run:     upsertIntoAnotherDatabase,
-		problem: "1 rows, warnings [pool-write]",
-		want:    "1 rows, warnings []",
+		name:     "pool-write",
+		sections: []string{"docs/warnings.md#pool-write"},
+		run:      upsertIntoAnotherDatabase,
+		problem:  "1 rows, warnings [pool-write]",
+		want:     "1 rows, warnings []",
 	}, {
-		name:    "marking repeatable work",
-		page:    "docs/warnings.md",
-		quotes:  []string{"Mark work that is safe to repeat or lose with `inbox.WithoutTx`."},
-		run:     reportProgressBeforeInTx,
-		problem: "2 effects, 1 messages, warnings [publish-without-tx write-without-tx]",
-		want:    "2 effects, 1 messages, warnings []",
+		name:     "marking repeatable work",
+		sections: []string{"docs/warnings.md#a-missing-transaction"},
+		run:      reportProgressBeforeInTx,
+		problem:  "2 effects, 1 messages, warnings [publish-without-tx write-without-tx]",
+		want:     "2 effects, 1 messages, warnings []",
 	}, {
-		name:    "a lock in a web request",
-		page:    "docs/warnings.md",
-		quotes:  []string{"including web requests"},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite has no locks to release
-		run:     depositDuringAWebRequest,
-		problem: "[1]",
-		want:    "[2]",
+		name:     "a lock in a web request",
+		sections: []string{"docs/warnings.md#early-unlock"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite has no locks to release
+		run:      depositDuringAWebRequest,
+		problem:  "[1]",
+		want:     "[2]",
 	}, {
-		name:    "seeing lock waits",
-		page:    "docs/databases.md",
-		quotes:  []string{"Grant `PROCESS` on MariaDB, or `SELECT` on `performance_schema` on MySQL"},
-		engines: []testdb.Engine{testdb.MySQL},
-		run:     waitForAnUnrelatedLock,
-		problem: "0 effects, 0 repeated, 1 poisoned",
-		want:    "1 effects, 0 repeated, 0 poisoned",
+		name:     "seeing lock waits",
+		sections: []string{"docs/databases.md#lock-waits"},
+		engines:  []testdb.Engine{testdb.MySQL},
+		run:      waitForAnUnrelatedLock,
+		problem:  "0 effects, 0 repeated, 1 poisoned",
+		want:     "1 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "a constraint that accepts the probe",
-		page:    "docs/databases.md",
-		quotes:  []string{"must accept that write"},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite cannot add a constraint to a table
+		name:     "a constraint that accepts the probe",
+		sections: []string{"docs/databases.md#outages"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite cannot add a constraint to a table
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.db.Exec(t, "ALTER TABLE "+s.db.Table("inbox")+" ADD CHECK (consumer IN ('billing', 'inbox'))")

@@ -17,25 +17,22 @@ func TestTheLineOfAChangedSetting(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "a new source for the same events",
-		page:    "docs/warnings.md",
-		quotes:  []string{"add WithFormerIdentity for this consumer"},
-		run:     sourceChange{source: "sales"}.run,
-		problem: "2 effects, 1 repeated, 0 poisoned",
-		want:    "2 effects, 0 repeated, 0 poisoned",
+		name:     "a new source for the same events",
+		sections: []string{"docs/warnings.md#a-changed-identity"},
+		run:      sourceChange{source: "sales"}.run,
+		problem:  "2 effects, 1 repeated, 0 poisoned",
+		want:     "2 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "an option that keeps the source",
-		page:   "docs/warnings.md",
-		quotes: []string{"add WithFormerIdentity for this consumer"},
-		run:    sourceChange{source: "orders"}.run,
-		want:   "2 effects, 0 repeated, 0 poisoned",
+		name:     "an option that keeps the source",
+		sections: []string{"docs/warnings.md#a-changed-identity"},
+		run:      sourceChange{source: "orders"}.run,
+		want:     "2 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "a new source for reused ids",
-		page:    "docs/warnings.md",
-		quotes:  []string{"unless new events can reuse old ids"},
-		run:     sourceChange{source: "orders-2", reusesIDs: true}.run,
-		problem: "2 effects, 0 repeated, 0 poisoned",
-		want:    "3 effects, 0 repeated, 0 poisoned",
+		name:     "a new source for reused ids",
+		sections: []string{"docs/warnings.md#a-changed-identity"},
+		run:      sourceChange{source: "orders-2", reusesIDs: true}.run,
+		problem:  "2 effects, 0 repeated, 0 poisoned",
+		want:     "3 effects, 0 repeated, 0 poisoned",
 	}})
 }
 
@@ -103,12 +100,11 @@ func TestTheLineOfAFailureAfterAnAck(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "the poison copy and the producer's copy",
-		page:    "docs/warnings.md",
-		quotes:  []string{"with the same id, from the poison queue if that has a copy"},
-		run:     republishBesideAPoisonCopy,
-		problem: "1 effects, 1 repeated, 0 poisoned",
-		want:    "1 effects, 0 repeated, 0 poisoned",
+		name:     "the poison copy and the producer's copy",
+		sections: []string{"docs/warnings.md#lost-work"},
+		run:      republishBesideAPoisonCopy,
+		problem:  "1 effects, 1 repeated, 0 poisoned",
+		want:     "1 effects, 0 repeated, 0 poisoned",
 	}})
 }
 

@@ -19,32 +19,28 @@ func TestProceduresInWarnings(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "shared-consumer",
-		page:    "docs/warnings.md",
-		quotes:  []string{"to a new `WithTable` for each", "the events that its service has skipped"},
-		run:     splitTheInboxOfTwoServices,
-		problem: "2 effects, 0 repeated, 0 poisoned",
-		want:    "4 effects, 0 repeated, 0 poisoned",
+		name:     "shared-consumer",
+		sections: []string{"docs/warnings.md#shared-consumer"},
+		run:      splitTheInboxOfTwoServices,
+		problem:  "2 effects, 0 repeated, 0 poisoned",
+		want:     "4 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "undoing incomplete work",
-		page:    "docs/warnings.md",
-		quotes:  []string{"if their work is incomplete"},
-		run:     undoHalfAnOrder,
-		problem: "2 effects, 1 repeated, 0 poisoned",
-		want:    "2 effects, 0 repeated, 0 poisoned",
+		name:     "undoing incomplete work",
+		sections: []string{"docs/warnings.md#warnings"},
+		run:      undoHalfAnOrder,
+		problem:  "2 effects, 1 repeated, 0 poisoned",
+		want:     "2 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:   "subscriber-stopped",
-		page:   "docs/warnings.md",
-		quotes: []string{"Stored messages wait too. Restart the service"},
-		run:    restartAfterTheSubscriberStopped,
-		want:   "2 effects, 0 repeated, 0 poisoned",
+		name:     "subscriber-stopped",
+		sections: []string{"docs/warnings.md#a-stopped-or-blocked-subscription"},
+		run:      restartAfterTheSubscriberStopped,
+		want:     "2 effects, 0 repeated, 0 poisoned",
 	}, {
-		name:    "unlinked-collision",
-		page:    "docs/operations.md",
-		quotes:  []string{"Search again afterwards"},
-		run:     eraseAnUnlinkedCollisionLetter,
-		problem: "1 dead letters",
-		want:    "0 dead letters",
+		name:     "unlinked-collision",
+		sections: []string{"docs/operations.md#erasing-collision-letters"},
+		run:      eraseAnUnlinkedCollisionLetter,
+		problem:  "1 dead letters",
+		want:     "0 dead letters",
 	}})
 }
 

@@ -14,11 +14,10 @@ func TestAMissingConsumerInAnotherProcess(t *testing.T) {
 	t.Parallel()
 
 	followInBothWirings(t, []remedy{{
-		name:   "ignoring renamed-consumer",
-		page:   "docs/warnings.md",
-		quotes: []string{"Also ignore it if you have renamed no handler, and the missing consumer runs in another process."},
-		run:    startTwoProcessesOnOneTopic,
-		want:   "map[billing 0:1 billing 1:1 shipping 0:1 shipping 1:1]",
+		name:     "ignoring renamed-consumer",
+		sections: []string{"docs/warnings.md#a-changed-identity"},
+		run:      startTwoProcessesOnOneTopic,
+		want:     "map[billing 0:1 billing 1:1 shipping 0:1 shipping 1:1]",
 	}})
 }
 

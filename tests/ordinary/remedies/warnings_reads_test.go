@@ -17,10 +17,9 @@ func TestALockingReadWithoutTheContext(t *testing.T) {
 	withRowLocks := []testdb.Engine{testdb.PQ, testdb.MySQL}
 
 	followInBothWirings(t, []remedy{{
-		name:    "passing the context",
-		page:    "docs/warnings.md",
-		quotes:  []string{"A statement that certainly writes or locks rows"},
-		engines: withRowLocks,
+		name:     "passing the context",
+		sections: []string{"docs/warnings.md#a-missing-context"},
+		engines:  withRowLocks,
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 

@@ -15,16 +15,14 @@ func TestTheWarningOfAnInnerRecordErrors(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "moving the middleware",
-		page:    "docs/warnings.md",
-		quotes:  []string{"add RecordErrors only before ib.Middleware"},
-		run:     skipUnderASubscriber,
-		problem: "1 effects, 1 warnings",
-		want:    "1 effects, 0 warnings",
+		name:     "moving the middleware",
+		sections: []string{"docs/warnings.md#record-errors-inside"},
+		run:      skipUnderASubscriber,
+		problem:  "1 effects, 1 warnings",
+		want:     "1 effects, 0 warnings",
 	}, {
-		name:   "AddHandler beside the router's inbox",
-		page:   "docs/warnings.md",
-		quotes: []string{"ib.AddHandler already includes it"},
+		name:     "AddHandler beside the router's inbox",
+		sections: []string{"docs/warnings.md#record-errors-inside"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.startRetried(func(msg *message.Message) error {
@@ -39,12 +37,11 @@ func TestTheWarningOfAnInnerRecordErrors(t *testing.T) {
 		},
 		want: "1 effects, 0 warnings",
 	}, {
-		name:    "omitting one step",
-		page:    "docs/warnings.md",
-		quotes:  []string{"return `nil` from that step"},
-		run:     skipOneStep,
-		problem: "0 effects, 1 warnings",
-		want:    "3 effects, 0 warnings",
+		name:     "omitting one step",
+		sections: []string{"docs/warnings.md#record-errors-inside"},
+		run:      skipOneStep,
+		problem:  "0 effects, 1 warnings",
+		want:     "3 effects, 0 warnings",
 	}})
 }
 

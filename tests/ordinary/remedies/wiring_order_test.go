@@ -20,19 +20,17 @@ func TestWiringOrderUnderALock(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "publishing to an outbox",
-		page:    "docs/rare-cases.md",
-		quotes:  []string{"Publish to an outbox table in the lock's transaction."},
-		engines: []testdb.Engine{testdb.PQ, testdb.MySQL}, // the recipe names watermill-sql's databases
+		name:     "publishing to an outbox",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL}, // the recipe names watermill-sql's databases
 		run: func(t *testing.T, s *shop) string {
 			return fmt.Sprint(publishUnderALock(t, s, s.follows))
 		},
 		problem: "[2 1]",
 		want:    "[1 2]",
 	}, {
-		name:   "comparing versions",
-		page:   "docs/rare-cases.md",
-		quotes: []string{"send the row's version, and let receivers ignore older versions."},
+		name:     "comparing versions",
+		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
 		run: func(t *testing.T, s *shop) string {
 			current := 0
 

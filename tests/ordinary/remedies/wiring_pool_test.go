@@ -18,32 +18,29 @@ func TestWorkThatBelongsOnThePool(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:    "a migration",
-		page:    "docs/wiring.md",
-		quotes:  []string{"Run your migrations on the pool, above `db = ib.DB()`, because a migration library that calls `Conn.Raw` can panic on `ib.DB()`."},
-		engines: []testdb.Engine{testdb.PGX}, // such a library is written for one driver
-		run:     migrateThroughTheDriver,
-		problem: "a panic",
-		want:    "migrated",
+		name:     "a migration",
+		sections: []string{"docs/wiring.md#the-pool"},
+		engines:  []testdb.Engine{testdb.PGX}, // such a library is written for one driver
+		run:      migrateThroughTheDriver,
+		problem:  "a panic",
+		want:     "migrated",
 	}})
 
 	follow(t, []remedy{{
-		name:    "an insert that refers to a locked row",
-		page:    "docs/handlers.md",
-		quotes:  []string{"which does not block inserts that refer to the row"},
-		engines: []testdb.Engine{testdb.PQ},
-		run:     insertBesideALockedRow,
-		problem: "the insert has waited: true",
-		want:    "the insert has waited: false",
+		name:     "an insert that refers to a locked row",
+		sections: []string{"docs/handlers.md#who-must-see-the-work-before-the-handler-returns"},
+		engines:  []testdb.Engine{testdb.PQ},
+		run:      insertBesideALockedRow,
+		problem:  "the insert has waited: true",
+		want:     "the insert has waited: false",
 	}})
 
 	followInBothWirings(t, []remedy{{
-		name:    "the job of a worker pool",
-		page:    "docs/handlers.md",
-		quotes:  []string{"`errgroup`, `.Go(`", "fails once the handler has returned."},
-		run:     queueAJobForAWorker,
-		problem: "map[]",
-		want:    "map[job:1]",
+		name:     "the job of a worker pool",
+		sections: []string{"docs/handlers.md#who-must-see-the-work-before-the-handler-returns", "docs/handlers.md#wait-for-goroutines"},
+		run:      queueAJobForAWorker,
+		problem:  "map[]",
+		want:     "map[job:1]",
 	}})
 }
 

@@ -38,16 +38,6 @@ func TestFaultsAreFound(t *testing.T) {
 		{"a fragment declares a handler that others take for granted", code("func charge(msg *message.Message) error { return nil }"), brokenCode, ""},
 		{"code in other languages is not looked at", "```\ninbox.Nothing()\n```", brokenCode, ""},
 
-		{
-			"a sentence on two lines is said again in a list", "One two three four\nfive six seven eight. Then.\n\n- One two three four five `six` seven, eight",
-			repeated, "docs/page.md:4: \"One two three four five six seven, eight\" is said at docs/page.md:1 already",
-		},
-		{"short sentences may be", "One two three four five six seven. One two three four five six seven.", repeated, ""},
-		{
-			"tables and code may be", "| a |\n|---|\n| a b c d e f g h |\n| a b c d e f g h |\n\n```\na b c d e f g h\na b c d e f g h\n```",
-			repeated, "",
-		},
-
 		{"a target of make", "Run `make nothing` or `make test`.", func(_ testing.TB, p *page) []string { return missingTargets(p, makefile) }, "no target nothing"},
 		{"a source file", "See pkg.go.dev and\n`middle.go`.", func(_ testing.TB, p *page) []string { return sourceFiles(p) }, "docs/page.md:2: names the file middle.go"},
 	} {
@@ -69,5 +59,3 @@ func TestFaultsAreFound(t *testing.T) {
 func code(s string) string { return fmt.Sprintf("```go\n%s\n```", s) }
 
 func links(_ testing.TB, p *page) []string { return deadLinks(p) }
-
-func repeated(_ testing.TB, p *page) []string { return repetitions([]*page{p}) }

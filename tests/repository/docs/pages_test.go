@@ -1,4 +1,4 @@
-// Package docs_test checks the documentation: links work, code compiles, names exist, and no sentence is there twice.
+// Package docs_test checks the documentation: links work, code compiles, names exist, and advice has a test.
 // It needs no server.
 package docs_test
 
