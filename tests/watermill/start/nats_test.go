@@ -125,6 +125,14 @@ func TestTheAcksOfWatermillNATS(t *testing.T) {
 		requireEachModeRefuses(t, sub, "automatic-ack", "ManualAck")
 	})
 
+	t.Run("behind OneAtATime", func(t *testing.T) {
+		t.Parallel()
+
+		sub, err := inbox.OneAtATime(natsSubscriber(t, nats.JetStreamConfig{}))
+		require.OK(t, err)
+		requireEachModeRefuses(t, sub, "automatic-ack", "ManualAck")
+	})
+
 	t.Run("behind a service's wrapper", func(t *testing.T) {
 		t.Parallel()
 

@@ -1,0 +1,213 @@
+package inbox_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// prefetching is a subscriber that has already received its messages, and ends a subscription with its context.
+type prefetching struct {
+	messages []*message.Message
+	err      error
+}
+
+func prefetch(ids ...string) prefetching {
+	var p prefetching
+	for _, id := range ids {
+		p.messages = append(p.messages, message.NewMessage(id, nil))
+	}
+
+	return p
+}
+
+func (p prefetching) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+	ch := make(chan *message.Message, len(p.messages))
+	for _, msg := range p.messages {
+		ch <- msg
+	}
+
+	context.AfterFunc(ctx, func() { close(ch) })
+
+	return ch, p.err
+}
+
+func (prefetching) Close() error { return nil }
+
+func (p prefetching) requireAnswers(t *testing.T, want ...string) {
+	t.Helper()
+
+	var answers []string
+
+	for _, msg := range p.messages {
+		select {
+		case <-msg.Acked():
+			answers = append(answers, "ack")
+		case <-msg.Nacked():
+			answers = append(answers, "nack")
+		default:
+			answers = append(answers, "none")
+		}
+	}
+
+	if !slices.Equal(answers, want) {
+		t.Errorf("the answers are %v, want %v", answers, want)
+	}
+}
+
+func newSerialRouter() *message.Router {
+	router := message.NewDefaultRouter(nil)
+	router.AddSubscriberDecorators(inbox.OneAtATime)
+
+	return router
+}
+
+// runFor runs a router, cancels it after d, and returns how long its shutdown has taken.
+func runFor(t *testing.T, router *message.Router, d time.Duration) time.Duration {
+	t.Helper()
+
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+
+	began := time.Now()
+
+	check(router.Run(ctx))
+
+	return time.Since(began) - d
+}
+
+func TestOneAtATimeGivesEachHandlerItsMessagesInTurn(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		var (
+			mu     sync.Mutex
+			starts = map[string]time.Duration{}
+		)
+
+		began := time.Now()
+		handle := func(msg *message.Message) error {
+			mu.Lock()
+			starts[msg.UUID] = time.Since(began)
+			mu.Unlock()
+
+			time.Sleep(time.Minute) // a running router has no limit
+
+			if msg.UUID == "order-1" {
+				return errors.New("declined")
+			}
+
+			return nil
+		}
+
+		orders, refunds, router := prefetch("order-0", "order-1", "order-2"), prefetch("refund-0"), newSerialRouter()
+		router.AddConsumerHandler("billing", "orders", orders, handle)
+		router.AddConsumerHandler("refunds", "refunds", refunds, handle)
+		runFor(t, router, time.Hour)
+
+		orders.requireAnswers(t, "ack", "nack", "ack")
+
+		for id, want := range map[string]time.Duration{"order-0": 0, "order-1": time.Minute, "order-2": 2 * time.Minute, "refund-0": 0} {
+			if starts[id] != want {
+				t.Errorf("%s has started after %v, want %v", id, starts[id], want)
+			}
+		}
+	})
+}
+
+// A loop handles what its channel still holds, and a subscriber such as a GoChannel has no other copy.
+func TestOneAtATimeHandlesTheDeliveredMessagesInAShutdown(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		orders, router := prefetch("a", "b", "c", "d"), newSerialRouter()
+		router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+			time.Sleep(10 * time.Second)
+
+			return nil
+		})
+
+		if took := runFor(t, router, time.Second); took != 39*time.Second {
+			t.Errorf("the shutdown has taken %v, want the rest of four calls in turn", took)
+		}
+
+		orders.requireAnswers(t, "ack", "ack", "ack", "ack")
+	})
+}
+
+func TestAHungHandlerBehindOneAtATimeDoesNotBlockTheShutdown(t *testing.T) {
+	t.Parallel()
+
+	const closeTimeout = 30 * time.Second // Watermill's default
+
+	for name, c := range map[string]struct {
+		ids, answers []string
+		shutdown     time.Duration
+	}{
+		"alone":              {[]string{"hung"}, []string{"none"}, closeTimeout},
+		"before two waiting": {[]string{"hung", "b", "c"}, []string{"none", "nack", "nack"}, 15*time.Second + closeTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			synctest.Test(t, func(t *testing.T) {
+				orders, router := prefetch(c.ids...), newSerialRouter()
+				router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+					<-t.Context().Done()
+
+					return nil
+				})
+
+				if took := runFor(t, router, time.Minute); took != c.shutdown {
+					t.Errorf("the shutdown has taken %v, want %v", took, c.shutdown)
+				}
+
+				orders.requireAnswers(t, c.answers...)
+			})
+		})
+	}
+}
+
+func TestClosingOneAtATimeEndsItsWait(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		orders := prefetch("unanswered", "waiting")
+
+		sub, err := inbox.OneAtATime(orders)
+		check(err)
+
+		messages, err := sub.Subscribe(t.Context(), "orders")
+		check(err)
+
+		<-messages
+		check(sub.Close())
+		time.Sleep(time.Minute)
+		orders.requireAnswers(t, "none", "nack")
+	})
+}
+
+func TestOneAtATimeReturnsErrors(t *testing.T) {
+	t.Parallel()
+
+	if _, err := inbox.OneAtATime(nil); err == nil || err.Error() != "inbox: OneAtATime: the subscriber is nil" {
+		t.Errorf("the error for nil is %v", err)
+	}
+
+	refused := errors.New("refused")
+
+	sub, err := inbox.OneAtATime(prefetching{err: refused})
+	check(err)
+
+	if _, err := sub.Subscribe(t.Context(), "orders"); !errors.Is(err, refused) {
+		t.Errorf("the error of Subscribe is %v, want the subscriber's", err)
+	}
+}
