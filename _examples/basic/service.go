@@ -33,11 +33,10 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
 	db.SetMaxOpenConns(50)
 	db.SetMaxIdleConns(50)
-	// WithTxTimeout must exceed the time of your slowest handler.
-	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second)))
+
+	ib := must(inbox.New(db, env.dialect))
 	check(ib.Migrate(ctx))
 	db = ib.DB() // after the pool's settings, and before any repository
-	// Repositories on a *pgxpool.Pool need pgxinbox.NewPool(ib, pool) instead.
 	repo := NewRepository(db)
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
 	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, ib.Middleware, timeout)

@@ -110,7 +110,7 @@ func newService(t *testing.T, db *testdb.DB, m mode, options ...inbox.Option) *s
 		mode: m, timeout: require.Patience, pool: newRepository(t, db), log: fixture.NewLog(),
 		retry: middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true},
 	}
-	s.options = append([]inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(30 * 24 * time.Hour), inbox.WithBatching(1)}, options...)
+	s.options = append([]inbox.Option{inbox.WithLogger(s.log), inbox.WithBatching(1)}, options...)
 
 	if m == batching {
 		s.options = append(s.options, inbox.WithBatching(events))

@@ -71,7 +71,7 @@ func consume(spec consumerSpec) error {
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Inbox), inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second))
+	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(spec.Inbox))
 	if err != nil {
 		return err
 	}

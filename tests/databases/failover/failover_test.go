@@ -1,4 +1,4 @@
-// Package failover_test runs the README's service, without Retry, while its database stops answering.
+// Package failover_test runs the README's service, with WithTxTimeout and without Retry, while its database stops answering.
 package failover_test
 
 import (

@@ -1,5 +1,5 @@
 // Package readme takes the README's service through deployments and outages, on Watermill's own subscribers and on the
-// presets of RabbitMQ, Kafka and NATS. Each instance is a process, and adds only its table to the README's options.
+// presets of RabbitMQ, Kafka and NATS. Each instance is a process, and its only option is its table.
 // The fleets alternate between the ordinary service and the service with a poison queue, Retry and Timeout.
 //
 // No fault may lose or repeat an event's effect, or lose an output. Behind a preset, the outputs of a key must keep their

@@ -69,7 +69,7 @@ type instanceSpec struct {
 	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
-	Timeout      time.Duration // of a handler; by default, long enough for handlers that hang on purpose
+	Timeout      time.Duration // of a handler, which also sets WithTxTimeout; by default, only Timeout, and long enough for a hang
 	PrintsCalls  bool
 	HoldsEntries bool // the ledger prints a line for each entry, and finishes it only in the shutdown
 	ClosesRouter bool // otherwise a shutdown cancels the context of Run
@@ -103,7 +103,11 @@ func serve(spec instanceSpec) error {
 	db.SetMaxIdleConns(poolSize)
 
 	timeout := cmp.Or(spec.Timeout, patience)
-	options := []inbox.Option{inbox.WithTable(spec.Table), inbox.WithRetention(30 * 24 * time.Hour), inbox.WithTxTimeout(timeout + time.Second)}
+	options := []inbox.Option{inbox.WithTable(spec.Table)}
+
+	if spec.Timeout > 0 { // as the checklist asks for a silent failover
+		options = append(options, inbox.WithTxTimeout(timeout+time.Second))
+	}
 
 	if spec.DropsContext {
 		options = append(options, inbox.WithAutoJoin())

@@ -94,7 +94,7 @@ func (s *shop) start(work message.NoPublishHandlerFunc, opts ...inbox.Option) {
 	require.OK(s.t, err)
 
 	if s.wiring != plain {
-		s.ib = s.db.New(s.t, append(opts, inbox.WithLogger(s.log), inbox.WithTxTimeout(patience))...)
+		s.ib = s.db.New(s.t, append(opts, inbox.WithLogger(s.log))...)
 		s.events, repo = must(s.ib.Publisher("events", s.broker)), s.ib.DB()
 
 		if s.wiring != unfiltered {

@@ -46,7 +46,7 @@ func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout t
 
 	direct := testdb.OpenWithEffects(t, testdb.PQ)
 	db, line := reopenBehindWire(t, direct)
-	ib := db.New(t, inbox.WithLogger(fixture.NewLog()), inbox.WithTxTimeout(40*time.Second))
+	ib := db.New(t, inbox.WithLogger(fixture.NewLog()))
 	events := running.Numbered("e%d", 10)
 
 	var first sync.Once

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"log/slog"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -26,7 +25,7 @@ func loopOf(msg *message.Message) loop {
 }
 
 func newInboxForLoops(db *sql.DB) (*inbox.Inbox, error) {
-	return inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second),
+	return inbox.New(db, inbox.Postgres,
 		inbox.WithConsumer(func(msg *message.Message) string { return loopOf(msg).name }),
 		inbox.WithSource(func(msg *message.Message) string { return loopOf(msg).topic }))
 }

@@ -15,7 +15,7 @@ import (
 func withInbox(service ...fx.Option) fx.Option {
 	return fx.Options(
 		fx.Provide(func(pool *sql.DB) (*inbox.Inbox, error) {
-			return inbox.New(pool, inbox.Postgres, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second))
+			return inbox.New(pool, inbox.Postgres)
 		}),
 		fx.Module("inbox", // fx allows one decorator per type and module
 			fx.Decorate((*inbox.Inbox).DB),

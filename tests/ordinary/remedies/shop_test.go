@@ -72,7 +72,7 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 	}
 }
 
-// open applies the README's diff with all middlewares. Both timeouts are longer than the README's, for busy machines.
+// open applies the README's diff with all middlewares, and the checklist's options. Both timeouts are long, for busy machines.
 func (s *shop) open(opts ...inbox.Option) {
 	s.t.Helper()
 

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"log"
 	"os"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -23,7 +22,7 @@ func main() {
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	check(err)
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour), inbox.WithTxTimeout(40*time.Second))
+	ib, err := inbox.New(db, inbox.Postgres)
 	check(err)
 	check(ib.Migrate(ctx))
 
