@@ -25,7 +25,7 @@ func TestWatermillsOwnNATSSubscriber(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "keeps the order through a restart",
-		sections: []string{"docs/brokers.md#your-own-configuration"},
+		sections: []string{"docs/brokers.md#your-own-configuration", "docs/getting-started.md#check-the-broker"},
 		run:      restartOnNATS,
 		problem:  "in order: false",
 		want:     "in order: true",

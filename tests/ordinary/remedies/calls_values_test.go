@@ -33,7 +33,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 		want:     "1 mails, the link works: true, clear text: true",
 	}, {
 		name:     "a secret token from an HMAC",
-		sections: []string{"docs/store-then-process.md#tokens-and-other-values-that-change"},
+		sections: []string{"docs/store-then-process.md#secret-tokens"},
 		run:      inviteWithASecretToken,
 		want:     "1 mails, the link works: true, clear text: false",
 	}, {
@@ -57,7 +57,7 @@ func TestValuesThatChangeWithEachAttempt(t *testing.T) {
 		want:     "1 mails, 1 saved tokens",
 	}, {
 		name:     "a token for each recipient",
-		sections: []string{"docs/store-then-process.md#tokens-and-other-values-that-change"},
+		sections: []string{"docs/store-then-process.md#secret-tokens"},
 		run:      inviteTwoGuests,
 		problem:  "1 tokens",
 		want:     "2 tokens",

@@ -69,7 +69,8 @@ func TestHandlersWithCommonHabits(t *testing.T) {
 		name:     "leaving out the other middlewares",
 		sections: []string{"docs/wiring.md#leave-out-what-you-do-not-have"},
 		run: func(_ *testing.T, s *shop) string {
-			s.openOrdinary()
+			s.isOrdinary = true
+			s.openWithoutTxTimeout()
 
 			return guideDay(s, s.charge)
 		},

@@ -28,7 +28,28 @@ func TestALoopThatAckedEveryError(t *testing.T) {
 		run:      failOnceInALoop,
 		problem:  "0 effects, 0 repeated, 1 poisoned",
 		want:     "1 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:     "and ErrSkip instead of nil",
+		sections: []string{"docs/getting-started.md#if-you-consume-in-subscribe-loops"},
+		run:      dropAnEventAfterAWrite,
+		problem:  "acked; 1 effects, 0 repeated, 0 poisoned",
+		want:     "acked; 0 effects, 0 repeated, 0 poisoned",
 	}})
+}
+
+func dropAnEventAfterAWrite(_ *testing.T, s *shop) string {
+	s.openOrdinary()
+	s.router.AddSubscriberDecorators(inbox.OneAtATime)
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		if err := s.charge(msg); err != nil || !s.follows {
+			return err
+		}
+
+		return inbox.ErrSkip
+	})
+	s.run()
+
+	return s.deliverOnce(newOrder(0)) + "; " + s.summary()
 }
 
 // ackEveryError has a message without an id, a body that outlasts WithTxTimeout, and a body whose commit fails.
