@@ -13,8 +13,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
-// WithoutCollisionDeadLetters only reports and skips a duplicate whose payload differs from the first delivery's. By
-// default, such a message is kept as a collision letter, because it may be another event.
+// WithoutCollisionDeadLetters only reports and skips a duplicate whose payload differs from the first delivery's. It is
+// not the opposite of [WithCollisionDeadLetters], because the default is a third behaviour. By default, such a message
+// is kept as a collision letter, because it may be another event.
 //
 // Name the sources (see [WithSource]) that give each event its own id, but change the payload of a resend, as Stripe
 // does. If such a source does reuse an id, the second event is lost. Without arguments, the option applies to all

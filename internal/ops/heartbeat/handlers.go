@@ -58,7 +58,7 @@ func (t *Tracker) HandlerNames() (names []string) {
 // addQuietHandlers adds a consumer for each quiet handler, and reports whether the list of consumers is complete now.
 // handlers says for each of the routers' handlers whether it has had a message.
 //
-// A router does not tell which handlers have the middleware, so addQuietHandlers compares numbers. If the routers have
+// The tracker is not told which handlers have the middleware, so addQuietHandlers compares numbers. If the routers have
 // three quiet handlers and the middleware wraps only two, some handler has no inbox, and no consumer is added. Nor is a
 // consumer added if a subscriber of the inbox has a name that no handler has.
 func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
