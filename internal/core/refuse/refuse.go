@@ -25,7 +25,7 @@
 //	skipped-pool-hook        the module pgxinbox, through bridge/setup.go
 //	early-unlock             core/process/locks.go, pool/session/locks.go
 //
-// shared-table has no waiver, and is refused in ops/registry/claim.go.
+// shared-table has no waiver, and is refused in ops/registry/ownership.go.
 package refuse
 
 import (

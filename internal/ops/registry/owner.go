@@ -1,8 +1,8 @@
 package registry
 
 // This file decides whether two processes are different services. On PostgreSQL, the default table is the same for
-// every search_path, so services with equal consumers' names would take each other's events. claim.go applies the
-// decision.
+// every search_path, so services with equal consumers' names would take each other's events. ownership.go applies
+// the decision.
 
 import (
 	"context"

@@ -2,8 +2,8 @@
 // events. Handlers only note their consumer in memory; a timer talks to the database shortly afterwards
 // (register.go).
 //
-// The records also protect the services that share a table. They say which service owns a consumer (claim.go), and how
-// long its rows must stay (retention.go).
+// The records also protect the services that share a table. They say which service owns a consumer (ownership.go), and
+// how long its rows must stay (retention.go).
 package registry
 
 import (
