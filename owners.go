@@ -1,8 +1,8 @@
 package inbox
 
 // This file keeps services with different schemas from sharing a consumer in PostgreSQL's default table. A process
-// claims each consumer as soon as it knows the name: at a router's start, in a subscriber's Subscribe, or else at the
-// first message. Package registry decides.
+// asks to own each consumer as soon as it knows the name: at a router's start, in a subscriber's Subscribe, or else at
+// the first message. Package registry decides.
 
 import (
 	"context"
@@ -17,9 +17,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/registry"
 )
 
-// claimsAtStart returns the function that claims the consumers of a router's handlers under the middleware, before they
-// subscribe. Only a refusal is an error. After any other failure, the first messages claim their consumers.
-func (ib *Inbox) claimsAtStart(r *message.Router, isSilent bool) func(handlers []string) error {
+// ownAtStart returns the function that asks to own the consumers of a router's handlers under the middleware, before
+// they subscribe. Only a refusal is an error. After any other failure, the first messages ask again.
+func (ib *Inbox) ownAtStart(r *message.Router, isSilent bool) func(handlers []string) error {
 	// A middleware's name does not tell its inbox, so the handlers may belong to the inbox of another plugin.
 	hasOtherInbox := inspect.CountPlugins(r, inspect.FunctionName(ib.Plugin)) > 1
 
@@ -31,7 +31,7 @@ func (ib *Inbox) claimsAtStart(r *message.Router, isSilent bool) func(handlers [
 		ctx, cancel := context.WithTimeout(context.Background(), ib.db.Timing.ProbeTimeout)
 		defer cancel()
 
-		if err := ib.registry.Claim(ctx, handlers...); errors.Is(err, registry.ErrSharedTable) {
+		if err := ib.registry.Own(ctx, handlers...); errors.Is(err, registry.ErrSharedTable) {
 			return err
 		}
 
@@ -39,9 +39,9 @@ func (ib *Inbox) claimsAtStart(r *message.Router, isSilent bool) func(handlers [
 	}
 }
 
-// claimConsumerOf returns an error if another service owns the consumer of a message.
-func (ib *Inbox) claimConsumerOf(msg *message.Message, consumer string) error {
-	if err := ib.registry.AwaitClaim(process.PatienceOf(msg.Context()), consumer); err != nil {
+// ownConsumerOf returns an error if another service owns the consumer of a message.
+func (ib *Inbox) ownConsumerOf(msg *message.Message, consumer string) error {
+	if err := ib.registry.AwaitOwnership(process.PatienceOf(msg.Context()), consumer); err != nil {
 		poison.NoteInboxError(msg.Context())
 
 		return fmt.Errorf("inbox: %w", err)

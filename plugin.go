@@ -50,8 +50,8 @@ func (ib *Inbox) Plugin(r *message.Router) error {
 		return fmt.Errorf("inbox: Plugin: %s: %w", ib.tables.Ledger, err)
 	}
 
-	isSilent := ctx.Err() != nil // the claims would wait for the database a second time
-	check := ib.start.Router(r, ib.claimsAtStart(r, isSilent))
+	isSilent := ctx.Err() != nil // ownAtStart would wait for the database a second time
+	check := ib.start.Router(r, ib.ownAtStart(r, isSilent))
 	noteHandlers := ib.routers.Add(r)
 
 	inspect.AddMiddleware(r, chain.Innermost)

@@ -93,9 +93,9 @@ func (s *Start) publisher(kind, name string, pub message.Publisher) error {
 }
 
 // Router returns the check for a router's handlers that are about to start. A plugin of the router calls it. If the
-// settings of the handlers under the inbox are sound, claim gets the names of those that have no subscriber of the inbox,
+// settings of the handlers under the inbox are sound, own gets the names of those that have no subscriber of the inbox,
 // and may refuse them too.
-func (s *Start) Router(r *message.Router, claim func(handlers []string) error) func([]inspect.Handler) error {
+func (s *Start) Router(r *message.Router, own func(handlers []string) error) func([]inspect.Handler) error {
 	expect := s.countSubscriptions(r)
 
 	return func(handlers []inspect.Handler) error {
@@ -125,7 +125,7 @@ func (s *Start) Router(r *message.Router, claim func(handlers []string) error) f
 
 		err := errors.Join(errs...)
 		if err == nil {
-			err = claim(names)
+			err = own(names)
 		}
 
 		if err == nil {

@@ -1,7 +1,7 @@
 package registry
 
-// A process claims each consumer in the default table before it handles, fetches or stores an event of that consumer.
-// The claim makes its service the consumer's [owner], or is refused.
+// A service must own a consumer in the default table before it handles, fetches or stores an event of that consumer.
+// Its process asks once for each consumer. The service then becomes the consumer's [owner], or is refused.
 
 import (
 	"context"
@@ -23,23 +23,23 @@ import (
 // refusalPause keeps a broker from redelivering a refused consumer's message in a hot loop.
 const refusalPause = time.Second
 
-// ErrSharedTable is wrapped by the refusal of a claim.
+// ErrSharedTable is wrapped by the refusal of a consumer that another service owns.
 var ErrSharedTable = errors.New("services with different schemas would take each other's events")
 
-// verdict is the result of a consumer's claim, which lasts as long as the inbox.
+// verdict says whether this service owns a consumer. It lasts as long as the inbox.
 type verdict struct {
-	owner   *owner // nil if the claim is refused, or the role may not record it
+	owner   *owner // nil after a refusal, or if the role may not record the owner
 	refusal error
 }
 
-// HasOwners reports whether the consumers of this inbox need claims.
+// HasOwners reports whether the consumers of this inbox need an owner.
 func (r *Registry) HasOwners() bool {
 	return r.paths != nil
 }
 
-// Claim claims consumers, in at most two transactions for all of them. It returns the database's error, or the refusals
-// of the consumers that another service owns. It also logs new refusals, because `go router.Run(ctx)` drops its error.
-func (r *Registry) Claim(ctx context.Context, consumers ...string) error {
+// Own makes this service the owner of consumers, in at most two transactions. It returns the database's error, or the
+// refusals of those that another service owns. It also logs new refusals, because `go router.Run(ctx)` drops its error.
+func (r *Registry) Own(ctx context.Context, consumers ...string) error {
 	if !r.HasOwners() {
 		return nil
 	}
@@ -63,8 +63,8 @@ func (r *Registry) Claim(ctx context.Context, consumers ...string) error {
 	return errors.Join(refusals...)
 }
 
-// AwaitClaim is Claim for the consumer of a message. It waits during an outage, and needs the database only once.
-func (r *Registry) AwaitClaim(ctx context.Context, consumer string) error {
+// AwaitOwnership is Own for the consumer of a message. It waits during an outage, and needs the database only once.
+func (r *Registry) AwaitOwnership(ctx context.Context, consumer string) error {
 	name := identity.Printable(consumer)
 
 	v, isDecided := r.verdictOf(name)
@@ -83,7 +83,7 @@ func (r *Registry) AwaitClaim(ctx context.Context, consumer string) error {
 	return v.refusal
 }
 
-// IsForeign reports whether a claim of the consumer with this printable name would be refused. It claims nothing.
+// IsForeign reports whether Own would refuse the consumer with this printable name. It changes nothing.
 func (r *Registry) IsForeign(ctx context.Context, name string) (bool, error) {
 	if v, isDecided := r.verdictOf(name); isDecided || !r.HasOwners() {
 		return v.refusal != nil, nil
@@ -104,12 +104,12 @@ func (r *Registry) verdictOf(name string) (v verdict, isDecided bool) {
 	return v, isDecided
 }
 
-// decide claims the consumers that have no verdict. If it refuses a consumer, it claims none of the others, so that a
-// service that does not start owns nothing.
+// decide makes this service the owner of the consumers that have no verdict. If it refuses a consumer, it leaves the
+// others alone, so that a service that does not start owns nothing.
 func (r *Registry) decide(ctx context.Context, names []string) error {
 	select {
-	case r.claiming <- struct{}{}:
-		defer func() { <-r.claiming }()
+	case r.deciding <- struct{}{}:
+		defer func() { <-r.deciding }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -155,8 +155,8 @@ func (r *Registry) refuse(refusals map[string]error) {
 	}
 }
 
-// claim compares this process's service with the owners of some consumers.
-type claim struct {
+// comparison compares this process's service with the owners of some consumers.
+type comparison struct {
 	*Registry
 
 	names   []string
@@ -167,9 +167,9 @@ type claim struct {
 	refusals map[string]error
 }
 
-// examine prepares a claim without writing, which is all that a restart needs.
-func (r *Registry) examine(ctx context.Context, names []string) (*claim, error) {
-	c := &claim{Registry: r, names: names}
+// examine makes the comparison without writing, which is all that a restart needs.
+func (r *Registry) examine(ctx context.Context, names []string) (*comparison, error) {
+	c := &comparison{Registry: r, names: names}
 	c.service.Program = heartbeat.Program()
 
 	return c, r.db.Read(ctx, func(tx *store.Tx) error {
@@ -193,7 +193,7 @@ func (r *Registry) examine(ctx context.Context, names []string) (*claim, error) 
 }
 
 // write compares again under the records' locks, because another service may be starting, and records the owner.
-func (c *claim) write(ctx context.Context, tx *store.Tx) error {
+func (c *comparison) write(ctx context.Context, tx *store.Tx) error {
 	notes, err := c.paths.LockNotes(ctx, tx, noteNames(c.names))
 	if err != nil {
 		return err
@@ -211,7 +211,7 @@ func (c *claim) write(ctx context.Context, tx *store.Tx) error {
 }
 
 // compare sets c.changed and c.refusals.
-func (c *claim) compare(ctx context.Context, tx *store.Tx, stored map[string]record) error {
+func (c *comparison) compare(ctx context.Context, tx *store.Tx, stored map[string]record) error {
 	c.changed = make(map[string]record)
 	c.refusals = make(map[string]error)
 	previous := make(map[string]owner) // the owners that differ from c.service

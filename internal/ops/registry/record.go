@@ -23,7 +23,7 @@ type record struct {
 	Recorded      store.Time `json:"recorded"`
 	Conflict      conflict   `json:"conflict,omitzero"` // the latest conflict
 	Sample        *sample    `json:"sample,omitempty"`  // a stored record may lack it
-	Owner         *owner     `json:"owner,omitempty"`   // nil unless a process has claimed the consumer
+	Owner         *owner     `json:"owner,omitempty"`   // nil unless a service owns the consumer
 	Retired       bool       `json:"retired,omitempty"` // see Registry.SetRetired
 }
 
@@ -45,7 +45,7 @@ func noteNames(consumers []string) (names []string) {
 	return names
 }
 
-// isRegistered reports false for a record that a claim has created, until its consumer has had a message.
+// isRegistered reports false for a record that Own has created, until its consumer has had a message.
 func (r record) isRegistered() bool { return r.Owner == nil || r.Recorded != 0 }
 
 // read loads the consumers' records and the database's time in a new transaction. If the role may not read them, it
@@ -146,7 +146,7 @@ func (r *Registry) update(
 	})
 }
 
-// Names returns the printable names of the consumers that any process has registered or claimed, in order.
+// Names returns the printable names of the consumers that are registered or have an owner, in order.
 func (r *Registry) Names(ctx context.Context) ([]string, error) {
 	stored, _, err := r.read(ctx)
 

@@ -160,12 +160,12 @@ func (r *Registry) register(ctx context.Context, due []sighting) (conflicts map[
 		conflicts = make(map[string]conflict)
 
 		for name, s := range byName {
-			claimed, _ := r.verdictOf(name)
+			owned, _ := r.verdictOf(name)
 			current := record{
 				Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource,
 				Program: heartbeat.Program(), Schema: schema,
 				Recorded: now, Conflict: stored[name].Conflict, Sample: &s.sample,
-				Owner: cmp.Or(stored[name].Owner, claimed.owner),
+				Owner: cmp.Or(stored[name].Owner, owned.owner),
 			}
 
 			if found := findConflict(name, current, stored, absent[s.topic]); found.exists() {

@@ -51,14 +51,14 @@ type Registry struct {
 	mu      sync.Mutex
 	pending []sighting // the oldest first
 
-	paths    pathEngine    // nil if consumers need no claims
+	paths    pathEngine    // nil if consumers need no owner
 	verdicts sync.Map      // verdict by printable name
-	claiming chan struct{} // has an element during a claim; unlike a mutex, it lets a waiting message be cancelled
+	deciding chan struct{} // has an element during decide; unlike a mutex, it lets a waiting message be cancelled
 }
 
 // New returns a registry without connecting.
 func New(db *store.DB, s Settings) *Registry {
-	r := &Registry{db: db, settings: s, writing: semaphore.NewWeighted(1), claiming: make(chan struct{}, 1)}
+	r := &Registry{db: db, settings: s, writing: semaphore.NewWeighted(1), deciding: make(chan struct{}, 1)}
 	r.Runs = r.HasSeen
 
 	if s.HasDefaultTable {

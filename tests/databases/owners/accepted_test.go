@@ -177,7 +177,7 @@ func TestAHandlerOutsideTheInboxHasNoOwner(t *testing.T) {
 
 	for sentence, wire := range wirings {
 		withTenants(t, sentence, func(t *testing.T, db *testdb.DB) {
-			for range 2 { // before and after the other service's claim
+			for range 2 { // before and after the other service becomes an owner
 				b := wire(t, db)
 				b.router.AddPlugin(b.ib.Plugin)
 				b.serve("e1")

@@ -75,7 +75,7 @@ func TestASecondServiceDoesNotStart(t *testing.T) {
 			go func() { results <- s.start() }()
 		}
 
-		require.Eventually(t, "two waiting claims", func() bool {
+		require.Eventually(t, "two services that wait to own the consumer", func() bool {
 			return db.Int(t, `SELECT count(*) FROM pg_stat_activity
 				WHERE datname = current_database() AND wait_event_type = 'Lock'`) == 2
 		})
@@ -256,7 +256,7 @@ func TestTheDoctorReportsRivals(t *testing.T) {
 	})
 }
 
-func TestAStartClaimsAllConsumersAtOnce(t *testing.T) {
+func TestAStartOwnsAllConsumersAtOnce(t *testing.T) {
 	t.Parallel()
 
 	withTenants(t, "in one transaction", func(t *testing.T, db *testdb.DB) {
@@ -269,8 +269,8 @@ func TestAStartClaimsAllConsumersAtOnce(t *testing.T) {
 
 		s.serve()
 
-		const claims = "SELECT count(*), count(DISTINCT xmin::text) FROM public.inbox_upkeep WHERE duty LIKE 'consumer %'"
+		const owned = "SELECT count(*), count(DISTINCT xmin::text) FROM public.inbox_upkeep WHERE duty LIKE 'consumer %'"
 
-		require.Equal(t, "consumers and transactions", db.Lines(t, claims), []string{"50 1"})
+		require.Equal(t, "consumers and transactions", db.Lines(t, owned), []string{"50 1"})
 	})
 }
