@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -11,7 +12,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/core/chain"
 	"github.com/watermill-inbox/inbox/internal/core/plugin"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/ops/upkeep"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -69,4 +72,79 @@ func (ib *Inbox) newRouters() *plugin.Routers {
 	return &plugin.Routers{Grace: ib.db.Timing.Resign, Concurrent: ib.batching > 1, Work: func(ctx context.Context) {
 		_ = ib.Run(ctx) // Run logs its own error
 	}}
+}
+
+// Run performs background maintenance, called the upkeep, until ctx is done, and then returns nil. It deletes old
+// events ([WithRetention]) and dead letters ([WithDeadLetterRetention]), manages partitions ([WithPartitioning]), and
+// calls [Hooks].Stale for events that are not processed 10 minutes after they were received.
+//
+// [Inbox.Plugin] calls Run for a router. Call it yourself in each process that handles events without a router.
+//
+// Only one process at a time runs the upkeep, under a lease in the database. If it dies, another takes over within
+// 15 s. Failures are logged once and retried with backoff. The only error is [ErrNotMigrated], if the tables are
+// missing at the start; it is logged as well. If they only lack a migration, Run waits for it.
+//
+// Every process that calls Run also writes a heartbeat every 3 s, see [Inbox.Processes]. Wait for Run to return before
+// the process exits, so that it is listed as stopped instead of silent.
+//
+// Run also publishes the messages of [Inbox.Publisher] that have waited for 30 s without a redelivery of their event,
+// if this process runs their consumer. Without Inbox.Plugin, it also publishes the messages that the same main package
+// has saved, unless a live process runs their consumer or the program was built from a list of files, as by `go build
+// main.go`. With [WithConsumer], a process may publish them only after it has received an event of their consumer.
+//
+// With [WithOutbox], Run also checks once that the outbox tables belong to this PostgreSQL cluster.
+func (ib *Inbox) Run(ctx context.Context) error {
+	if ib.upkeepWarning != nil {
+		ib.upkeepWarning.Stop()
+	}
+
+	var background sync.WaitGroup
+	defer background.Wait()
+
+	ctx, cancel := context.WithCancel(store.InBackground(ctx))
+	defer cancel()
+
+	background.Go(func() { ib.relay.Run(ctx) })
+
+	if ib.outbox != nil {
+		background.Go(func() { ib.warnOfStalledOutbox(ctx) })
+	}
+
+	if err := ib.upkeep.Run(ctx); err != nil {
+		return fmt.Errorf("inbox: upkeep of %s: %w", ib.tables.Ledger, err)
+	}
+
+	return nil
+}
+
+// newUpkeep connects the upkeep to the hooks and to the heartbeat. Every process that calls [Inbox.Run] runs the
+// function in the field Beside. Only the process that holds the upkeep's lease also runs the function in Leading.
+func (ib *Inbox) newUpkeep() *upkeep.Upkeep {
+	u := &upkeep.Upkeep{
+		DB:                  ib.db,
+		Logger:              ib.logger,
+		Registry:            ib.registry,
+		Retention:           ib.retention,
+		DeadLetterRetention: ib.deadLetterRetention,
+		Upkept: func(ctx context.Context, duty string, err error) {
+			if ib.hooks.Upkept != nil {
+				ib.reporter.CallHook(func() { ib.hooks.Upkept(ctx, duty, err) })
+			}
+		},
+		Beside:   ib.heartbeat.Run,
+		Leading:  func(ctx context.Context) { ib.heartbeat.Lead(ctx, operator.For(ib.db).Backlog) },
+		Archived: withRecovery(ib.reporter, ib.hooks.Archived),
+		Purged:   withRecovery(ib.reporter, ib.hooks.Purged),
+		Purging:  withRecovery(ib.reporter, ib.hooks.Purging),
+		Stale: func(ctx context.Context, entries []operator.Entry) {
+			withRecovery(ib.reporter, ib.hooks.Stale)(ctx, entriesOf(entries))
+		},
+	}
+	if ib.archive != nil {
+		u.Archive = func(ctx context.Context, entries []operator.Entry) error {
+			return ib.archive(ctx, entriesOf(entries))
+		}
+	}
+
+	return u
 }
