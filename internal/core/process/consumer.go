@@ -28,7 +28,7 @@ type consumer struct {
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
 
-	throttle throttle
+	throttle Throttle
 }
 
 func (p *Processor) consumerOf(c *Call) *consumer {
@@ -42,6 +42,12 @@ func (p *Processor) consumerOf(c *Call) *consumer {
 
 // HasPublished reports whether the call's consumer has given a message to inbox.Publisher.
 func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
+
+// IsThrottled reports whether the call's consumer is limited because of conflicts. A batch would evade that limit.
+func (c *Call) IsThrottled() bool { return !c.consumer.throttle.IsOpen() }
+
+// NoteBatched records that a batch has processed the call's event, which lowers its consumer's share of conflicts.
+func (c *Call) NoteBatched() { c.consumer.throttle.Repay() }
 
 // cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a
 // savepoint. Otherwise batches omit the savepoints of the handler's own transactions. Omitting them again risks one

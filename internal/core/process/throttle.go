@@ -31,7 +31,7 @@ const (
 	maxWait = 4
 )
 
-// throttle limits the concurrency of a consumer whose transactions keep conflicting:
+// Throttle limits the concurrency of a consumer whose transactions keep conflicting:
 //
 //	state       transactions begin                  the state ends
 //	open        at once, without a lock             when the debt exceeds maxDebt
@@ -45,9 +45,9 @@ const (
 // For example, three conflicts in a row raise the debt to 30. The next 16 transactions then run one at a time, and the
 // debt is set to 20. After that phase, 20 transactions without a conflict repay the debt, and the throttle is open
 // again. If the debt exceeds 20 before that, the next serial phase has 32 transactions.
-type throttle struct {
+type Throttle struct {
 	// running counts the permits that are in use, which must be 0 before a serial transaction begins. If a handler
-	// seems to hang, acquire replaces the counter, so that its permit no longer counts.
+	// seems to hang, Acquire replaces the counter, so that its permit no longer counts.
 	running atomic.Pointer[atomic.Int32]
 
 	// These fields are changed under mu, and also read without it.
@@ -58,30 +58,25 @@ type throttle struct {
 	mu       sync.Mutex
 	left     int32         // the transactions that the serial phase has yet to admit
 	deadline time.Time     // the end of the serial phase; zero until it has admitted a transaction
-	waiting  []chan permit // in order of arrival; each has room for its permit
+	waiting  []chan Permit // in order of arrival; each has room for its permit
 }
 
-// permit is the right to run one transaction.
-type permit struct {
+// Permit is the right to run one transaction.
+type Permit struct {
 	running   *atomic.Int32 // the counter that includes this permit
 	revocable bool          // it was granted while the throttle was open
 }
 
-// IsThrottled reports whether the call's consumer is limited because of conflicts. A batch would evade that limit.
-func (c *Call) IsThrottled() bool { return !c.consumer.throttle.isOpen() }
+// IsOpen reports whether transactions begin at once.
+func (t *Throttle) IsOpen() bool { return t.phase.Load() == 0 }
 
-// NoteBatched records that a batch has processed the call's event, which lowers its consumer's share of conflicts.
-func (c *Call) NoteBatched() { c.consumer.throttle.repay() }
-
-func (t *throttle) isOpen() bool { return t.phase.Load() == 0 }
-
-// acquire waits until a transaction may begin. The caller must pass the permit to release.
+// Acquire waits until a transaction may begin. The caller must pass the permit to Release.
 //
-// The running handler may be waiting for the caller, so acquire always succeeds in the end: when no transaction has
+// The running handler may be waiting for the caller, so Acquire always succeeds in the end: when no transaction has
 // ended for the duration of patience, after maxWait times that duration, when ctx ends, or when half of the time until
 // the deadline of ctx has passed. A nested caller does not wait at all.
-func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested func() bool) permit {
-	if open := t.isOpen(); open || isNested() {
+func (t *Throttle) Acquire(ctx context.Context, patience time.Duration, isNested func() bool) Permit {
+	if open := t.IsOpen(); open || isNested() {
 		return t.newPermit(open)
 	}
 
@@ -113,14 +108,14 @@ func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested
 	}
 }
 
-// isRevoked reports whether the throttle has closed since it granted p. The holder may have waited for a connection
+// IsRevoked reports whether the throttle has closed since it granted p. The holder may have waited for a connection
 // meanwhile, together with any number of other holders. It should release p and acquire another permit before it calls
 // the handler.
-func (t *throttle) isRevoked(p permit) bool { return p.revocable && !t.isOpen() }
+func (t *Throttle) IsRevoked(p Permit) bool { return p.revocable && !t.IsOpen() }
 
-// release returns the permit of an ended transaction, and reports whether the transaction's conflict has outlasted
+// Release returns the permit of an ended transaction, and reports whether the transaction's conflict has outlasted
 // several serial phases.
-func (t *throttle) release(p permit, conflict bool) (persistent bool) {
+func (t *Throttle) Release(p Permit, conflict bool) (persistent bool) {
 	p.running.Add(-1)
 	if !conflict && t.debt.Load() == 0 {
 		return false
@@ -148,21 +143,21 @@ func (t *throttle) release(p permit, conflict bool) (persistent bool) {
 	return persistent
 }
 
-// repay records an event that has succeeded without a permit.
-func (t *throttle) repay() {
-	if t.debt.Load() == 0 || !t.isOpen() {
+// Repay records an event that has succeeded without a permit.
+func (t *Throttle) Repay() {
+	if t.debt.Load() == 0 || !t.IsOpen() {
 		return
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.isOpen() {
+	if t.IsOpen() {
 		t.repayLocked()
 	}
 }
 
-func (t *throttle) repayLocked() {
+func (t *Throttle) repayLocked() {
 	t.debt.Store(max(0, t.debt.Load()-1))
 	if t.debt.Load() == 0 {
 		t.phase.Store(0)
@@ -170,8 +165,8 @@ func (t *throttle) repayLocked() {
 	}
 }
 
-// beginLongestPhase is called after a conflict that has cost so much time that it must not recur soon.
-func (t *throttle) beginLongestPhase() {
+// BeginLongestPhase is called after a conflict that has cost so much time that it must not recur soon.
+func (t *Throttle) BeginLongestPhase() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -180,22 +175,22 @@ func (t *throttle) beginLongestPhase() {
 }
 
 // beginPhase begins a serial phase that is twice as long as the previous one, from firstPhase up to longestPhase.
-func (t *throttle) beginPhase() {
+func (t *Throttle) beginPhase() {
 	t.left = min(max(firstPhase, 2*t.phase.Load()), longestPhase)
 	t.deadline = time.Time{}
 	t.phase.Store(t.left)
 	t.debt.Store(maxDebt)
 }
 
-func (t *throttle) isSerial() bool {
+func (t *Throttle) isSerial() bool {
 	return t.left > 0 && (t.deadline.IsZero() || time.Now().Before(t.deadline))
 }
 
-func (t *throttle) enqueue() chan permit {
+func (t *Throttle) enqueue() chan Permit {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	granted := make(chan permit, 1)
+	granted := make(chan Permit, 1)
 	t.waiting = append(t.waiting, granted)
 	if len(t.waiting) == 1 {
 		t.admit(1)
@@ -205,7 +200,7 @@ func (t *throttle) enqueue() chan permit {
 }
 
 // admit grants permits to at most n waiting callers.
-func (t *throttle) admit(n int) {
+func (t *Throttle) admit(n int) {
 	for range min(n, len(t.waiting)) {
 		if t.isSerial() && t.counter().Load() != 0 {
 			return
@@ -216,7 +211,7 @@ func (t *throttle) admit(n int) {
 }
 
 // skipQueue returns the permit of a caller that cannot wait any longer.
-func (t *throttle) skipQueue(granted chan permit) permit {
+func (t *Throttle) skipQueue(granted chan Permit) Permit {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -229,25 +224,25 @@ func (t *throttle) skipQueue(granted chan permit) permit {
 
 // grant gives a permit to the waiting caller with index i. The time of a serial phase begins with its first permit,
 // because the earlier transactions can take long to end: PostgreSQL needs a second to detect each of their deadlocks.
-func (t *throttle) grant(i int) {
+func (t *Throttle) grant(i int) {
 	if t.deadline.IsZero() {
 		t.deadline = time.Now().Add(time.Duration(t.left) * phaseTime)
 	}
 
-	t.waiting[i] <- t.newPermit(t.isOpen())
+	t.waiting[i] <- t.newPermit(t.IsOpen())
 	t.waiting = slices.Delete(t.waiting, i, i+1)
 	t.left = max(0, t.left-1)
 }
 
-func (t *throttle) newPermit(revocable bool) permit {
-	p := permit{running: t.counter(), revocable: revocable}
+func (t *Throttle) newPermit(revocable bool) Permit {
+	p := Permit{running: t.counter(), revocable: revocable}
 	p.running.Add(1)
 
 	return p
 }
 
 // counter returns the current counter of permits, and creates it if necessary.
-func (t *throttle) counter() *atomic.Int32 {
+func (t *Throttle) counter() *atomic.Int32 {
 	for {
 		if running := t.running.Load(); running != nil {
 			return running

@@ -13,13 +13,13 @@ const patience = 5 * time.Second
 
 func notNested() bool { return false }
 
-func acquire(ctx context.Context, th *throttle) permit { return th.acquire(ctx, patience, notNested) }
+func acquire(ctx context.Context, th *Throttle) Permit { return th.Acquire(ctx, patience, notNested) }
 
 // serialThrottle returns a throttle at the beginning of its first serial phase.
-func serialThrottle(ctx context.Context) *throttle {
-	th := new(throttle)
-	for th.isOpen() {
-		th.release(acquire(ctx, th), true)
+func serialThrottle(ctx context.Context) *Throttle {
+	th := new(Throttle)
+	for th.IsOpen() {
+		th.Release(acquire(ctx, th), true)
 	}
 
 	return th
@@ -34,7 +34,7 @@ type load struct {
 }
 
 // run processes the events, and repeats each until it has no conflict.
-func (l load) run(ctx context.Context, th *throttle) (calls int64, took time.Duration, persistent bool) {
+func (l load) run(ctx context.Context, th *Throttle) (calls int64, took time.Duration, persistent bool) {
 	var (
 		started, running atomic.Int64
 		left             atomic.Int64
@@ -50,7 +50,7 @@ func (l load) run(ctx context.Context, th *throttle) (calls int64, took time.Dur
 		time.Sleep(l.duration)
 		running.Add(-1)
 
-		if th.release(p, conflict) {
+		if th.Release(p, conflict) {
 			warned.Store(true)
 		}
 
@@ -81,7 +81,7 @@ func TestThrottleEndsAStorm(t *testing.T) {
 
 	for _, duration := range []time.Duration{time.Millisecond, 50 * time.Millisecond, 500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
-			calls, _, persistent := load{300, 16, duration, whenOverlapping}.run(t.Context(), new(throttle))
+			calls, _, persistent := load{300, 16, duration, whenOverlapping}.run(t.Context(), new(Throttle))
 			if calls > 360 || !persistent {
 				t.Errorf("300 events of %s took %d calls; persistent: %t", duration, calls, persistent)
 			}
@@ -95,7 +95,7 @@ func TestThrottleIgnoresRareConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rarely := func(call int64, _ bool) bool { return call%50 == 0 }
 
-		calls, took, persistent := load{1000, 16, time.Second, rarely}.run(t.Context(), new(throttle))
+		calls, took, persistent := load{1000, 16, time.Second, rarely}.run(t.Context(), new(Throttle))
 		if rounds := calls/16 + 2; took > time.Duration(rounds)*time.Second || persistent {
 			t.Errorf("%d calls took %s; persistent: %t", calls, took, persistent)
 		}
@@ -108,7 +108,7 @@ func TestThrottleDelaysSlowHandlersOnlyBrieflyAfterOneBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		atFirst := func(call int64, _ bool) bool { return call <= 16 }
 
-		_, took, persistent := load{160, 16, time.Second, atFirst}.run(t.Context(), new(throttle))
+		_, took, persistent := load{160, 16, time.Second, atFirst}.run(t.Context(), new(Throttle))
 		if took > 16*time.Second || persistent { // 11 s without a throttle
 			t.Errorf("the events took %s; persistent: %t", took, persistent)
 		}
@@ -119,7 +119,7 @@ func TestThrottleOpensWhenConflictsEnd(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		th, never := new(throttle), func(int64, bool) bool { return false }
+		th, never := new(Throttle), func(int64, bool) bool { return false }
 		load{5000, 16, time.Millisecond, whenOverlapping}.run(t.Context(), th)
 		load{longestPhase + maxDebt, 16, time.Millisecond, never}.run(t.Context(), th)
 
@@ -158,7 +158,7 @@ func TestThrottleBoundsTheWait(t *testing.T) {
 
 				var wg sync.WaitGroup
 				for range 10 {
-					wg.Go(func() { th.acquire(ctx, patience, func() bool { return test.nested }) })
+					wg.Go(func() { th.Acquire(ctx, patience, func() bool { return test.nested }) })
 				}
 
 				if wg.Wait(); time.Since(start) != test.want {
@@ -186,7 +186,7 @@ func TestThrottleWaitsForAHangingHandlerOnce(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		th := new(throttle)
+		th := new(Throttle)
 		acquire(t.Context(), th)
 
 		calls, took, _ := load{300, 16, time.Millisecond, whenOverlapping}.run(t.Context(), th)
@@ -199,14 +199,14 @@ func TestThrottleWaitsForAHangingHandlerOnce(t *testing.T) {
 func TestThrottleRevokesOnlyEarlierPermits(t *testing.T) {
 	t.Parallel()
 
-	th := new(throttle)
+	th := new(Throttle)
 	early := acquire(t.Context(), th)
 
-	for !th.isRevoked(early) {
-		th.release(acquire(t.Context(), th), true)
+	for !th.IsRevoked(early) {
+		th.Release(acquire(t.Context(), th), true)
 	}
 
-	if th.release(early, false); th.isRevoked(acquire(t.Context(), th)) {
+	if th.Release(early, false); th.IsRevoked(acquire(t.Context(), th)) {
 		t.Error("the permit of a serial phase is revoked")
 	}
 }
@@ -214,15 +214,15 @@ func TestThrottleRevokesOnlyEarlierPermits(t *testing.T) {
 func TestThrottleCountsBatchedEvents(t *testing.T) {
 	t.Parallel()
 
-	th := new(throttle)
+	th := new(Throttle)
 
 	for range 10 {
-		if th.release(acquire(t.Context(), th), true); !th.isOpen() {
+		if th.Release(acquire(t.Context(), th), true); !th.IsOpen() {
 			t.Fatal("rare conflicts have closed the throttle")
 		}
 
 		for range conflictDebt {
-			th.repay()
+			th.Repay()
 		}
 	}
 }
