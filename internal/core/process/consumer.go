@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"sync/atomic"
 
+	"github.com/watermill-inbox/inbox/internal/core/throttle"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
@@ -28,7 +29,7 @@ type consumer struct {
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
 
-	throttle Throttle
+	throttle throttle.Throttle
 }
 
 func (p *Processor) consumerOf(c *Call) *consumer {

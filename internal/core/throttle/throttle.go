@@ -1,4 +1,9 @@
-package process
+// Package throttle runs the transactions of a consumer one at a time while they keep conflicting.
+//
+// A handler's transaction keeps the locks that a pool would release after each statement. Handlers that never conflict
+// on a pool can therefore deadlock in almost every transaction, and repeating them concurrently only causes the next
+// deadlock.
+package throttle
 
 import (
 	"context"
@@ -7,10 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 )
-
-// A handler's transaction keeps the locks that a pool would release after each statement. Handlers that never conflict
-// on a pool can therefore deadlock in almost every transaction, and repeating them concurrently only causes the next
-// deadlock.
 
 const (
 	// Each conflict adds conflictDebt to a consumer's debt, and each other transaction subtracts 1. So three conflicts
