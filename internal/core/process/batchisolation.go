@@ -4,8 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // At REPEATABLE READ, the default of MySQL and MariaDB, the later members of a batch would read from the snapshot of
@@ -16,43 +21,70 @@ import (
 //	does not read                      run at SERIALIZABLE, which then adds no locks
 //	reads, and needs no gap locks      run at READ COMMITTED
 //	reads, and needs gap locks         are given up, and its events run alone
-//
-// chooseBatchIsolation sets the level before a batch. learnForBatches collects the facts after each transaction, and
-// decides when to give up batches.
 
-// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
-// snapshot of the first. It asks for the server's level once per consumer.
-func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
-	keeper, keepsSnapshot := t.p.DB.Engine.(session.SnapshotKeeper)
-	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
-	if len(t.Members) == 1 || !keepsSnapshot || hasLevel {
-		return nil
-	}
+// Needs is what the inbox has learned about the isolation that a consumer's handler needs. It is safe for concurrent use.
+type Needs struct {
+	level       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
+	serverLevel atomic.Pointer[sql.IsolationLevel] // the server's default; nil until a batch has asked for it
 
-	serverLevel, err := t.serverIsolation(ctx, keeper)
-	if err != nil || serverLevel != sql.LevelRepeatableRead {
-		return err
-	}
-
-	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
-	needsGapLocks := func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }
-
-	// Without reads, SERIALIZABLE adds no locks, and no statement forces a repetition of the handler at another level.
-	t.isolation = sql.LevelSerializable
-	if slices.ContainsFunc(t.Members, reads) && !slices.ContainsFunc(t.Members, needsGapLocks) {
-		t.isolation = sql.LevelReadCommitted
-	}
-
-	t.options = &sql.TxOptions{Isolation: t.isolation}
-
-	return nil
+	reads, needsGapLocks, avoidsBatches atomic.Bool
+	hasUnseenBatches                    atomic.Bool // only keeps a log line from being repeated
 }
 
-// serverIsolation returns the server's default isolation level. The consumer remembers the answer.
-func (t *Transaction) serverIsolation(ctx context.Context, keeper session.SnapshotKeeper) (sql.IsolationLevel, error) {
-	known := &t.first.Call.consumer.serverIsolation
-	if known.Load() == nil {
-		tx, err := t.p.DB.Begin(ctx, nil)
+// Level returns the level at which the consumer's events begin, or sql.LevelDefault if the handler has needed none.
+func (n *Needs) Level() sql.IsolationLevel {
+	if level := n.level.Load(); level != nil {
+		return *level
+	}
+
+	return sql.LevelDefault
+}
+
+// Raise raises the level at which the consumer's next events begin. The session judges each of them again, because a
+// handler may take another path.
+func (n *Needs) Raise(db *store.DB, ev identity.Event, level sql.IsolationLevel) {
+	before := n.level.Load()
+	if before != nil && level <= *before {
+		return
+	}
+
+	raised := n.level.CompareAndSwap(before, &level)
+	if !raised {
+		return
+	}
+
+	fields := ev.LogFields().Add(watermill.LogFields{"isolation": level.String()})
+	db.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, "+
+		"because it could read from an outdated snapshot", fields)
+}
+
+// ForBatch returns the level that replaces the server's REPEATABLE READ for a batch, or else sql.LevelDefault.
+func ForBatch(ctx context.Context, db *store.DB, members []*Needs) (sql.IsolationLevel, error) {
+	keeper, keepsSnapshot := db.Engine.(session.SnapshotKeeper)
+	if !keepsSnapshot {
+		return sql.LevelDefault, nil
+	}
+
+	serverLevel, err := members[0].askServer(ctx, db, keeper)
+	if err != nil || serverLevel != sql.LevelRepeatableRead {
+		return sql.LevelDefault, err
+	}
+
+	reads := func(n *Needs) bool { return n.reads.Load() }
+	needsGapLocks := func(n *Needs) bool { return n.needsGapLocks.Load() }
+
+	if slices.ContainsFunc(members, reads) && !slices.ContainsFunc(members, needsGapLocks) {
+		return sql.LevelReadCommitted, nil
+	}
+
+	// Without reads, SERIALIZABLE adds no locks, and no statement forces a repetition of the handler at another level.
+	return sql.LevelSerializable, nil
+}
+
+// askServer returns the server's default isolation level. The consumer remembers the answer.
+func (n *Needs) askServer(ctx context.Context, db *store.DB, keeper session.SnapshotKeeper) (sql.IsolationLevel, error) {
+	if n.serverLevel.Load() == nil {
+		tx, err := db.Begin(ctx, nil)
 		if err != nil {
 			return sql.LevelDefault, err
 		}
@@ -63,64 +95,60 @@ func (t *Transaction) serverIsolation(ctx context.Context, keeper session.Snapsh
 			return sql.LevelDefault, err
 		}
 
-		known.Store(&level)
+		n.serverLevel.Store(&level)
 	}
 
-	return *known.Load(), nil
+	return *n.serverLevel.Load(), nil
 }
 
-// learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
-// to reads, so a handler that needs gap locks keeps its batches unless it also reads. Outside a batch, the server's
-// default level may be enough for such a handler.
-func (t *Transaction) learnForBatches() {
-	m := t.running.Load()
-	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
+// Learn decides after a transaction whether the consumer can keep using batches. chosen is the transaction's level if
+// the inbox has chosen it, and otherwise sql.LevelDefault.
+//
+// SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps its batches unless it also reads.
+// Outside a batch, the server's default level may be enough for such a handler.
+func (n *Needs) Learn(db *store.DB, ev identity.Event, s *session.Session, chosen sql.IsolationLevel, isBatch bool) {
+	if _, keepsSnapshot := db.Engine.(session.SnapshotKeeper); !keepsSnapshot {
 		return
 	}
 
-	c := m.Call
-	logger := t.p.DB.Settings.Logger
-
-	needsGapLocks, hasRead := t.Session.LocksAndReads()
-	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
-		c.consumer.needsGapLocks.Store(true)
+	needsGapLocks, hasRead := s.LocksAndReads()
+	if needsGapLocks && !n.needsGapLocks.Load() {
+		n.needsGapLocks.Store(true)
 	}
 
-	if hasRead && !c.consumer.reads.Load() {
-		c.consumer.reads.Store(true)
+	if hasRead && !n.reads.Load() {
+		n.reads.Store(true)
 	}
 
 	switch {
-	case !t.Store.Batch: // the findings below concern only batches
-	case t.isUnfitForBatch(c, hasRead):
-		wasKnown := c.consumer.avoidsBatches.Swap(true)
+	case !isBatch: // the findings below concern only batches
+	case n.isUnfitForBatch(s, chosen, hasRead):
+		wasKnown := n.avoidsBatches.Swap(true)
 		if !wasKnown {
-			logger.Info("Inbox now runs a handler without batches, "+
-				"in which its reads would be outdated or take locks", c.Event.LogFields())
+			db.Settings.Logger.Info("Inbox now runs a handler without batches, "+
+				"in which its reads would be outdated or take locks", ev.LogFields())
 		}
-	case t.isolation == sql.LevelSerializable && t.Session.IsExposed():
-		wasKnown := c.consumer.hasUnseenBatches.Swap(true)
+	case chosen == sql.LevelSerializable && s.IsExposed():
+		wasKnown := n.hasUnseenBatches.Swap(true)
 		if !wasKnown {
-			logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
+			db.Settings.Logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
 				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes",
-				c.Event.LogFields())
+				ev.LogFields())
 		}
 	}
 }
 
-// isUnfitForBatch reports whether the batch t has shown that the handler of c must run alone.
-func (t *Transaction) isUnfitForBatch(c *Call, hasRead bool) bool {
-	if t.hasChosenIsolation() { // the batch would need SERIALIZABLE, at which the handler's reads take locks
-		return hasRead && c.consumer.needsGapLocks.Load()
+// isUnfitForBatch reports whether the batch of s has shown that the handler must run alone.
+func (n *Needs) isUnfitForBatch(s *session.Session, chosen sql.IsolationLevel, hasRead bool) bool {
+	if chosen != sql.LevelDefault { // the batch would need SERIALIZABLE, at which the handler's reads take locks
+		return hasRead && n.needsGapLocks.Load()
 	}
 
-	return t.Session.NeededIsolation() != sql.LevelDefault // the configured level has proved unfit
+	return s.NeededIsolation() != sql.LevelDefault // the configured level has proved unfit
 }
 
-// AvoidsBatches reports whether the call's consumer must run alone, because a batch would either read outdated rows or
-// take additional locks.
-func (c *Call) AvoidsBatches() bool {
-	learned := c.consumer.isolation.Load()
-
-	return c.consumer.avoidsBatches.Load() || (learned != nil && *learned == sql.LevelSerializable)
+// AvoidsBatches reports whether the consumer must run alone, because a batch would either read outdated rows or take
+// additional locks.
+func (n *Needs) AvoidsBatches() bool {
+	return n.avoidsBatches.Load() || n.Level() == sql.LevelSerializable
 }

@@ -1,7 +1,6 @@
 package process
 
 import (
-	"database/sql"
 	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/core/throttle"
@@ -12,13 +11,7 @@ import (
 // round trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
 	// guarded is set if the handler continues after failed statements. Each statement then gets a savepoint.
-	guarded         atomic.Bool
-	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
-	serverIsolation atomic.Pointer[sql.IsolationLevel] // the server's default; nil until a batch has asked for it
-
-	// These fields decide at which isolation level the handler's batches run on MySQL, and whether it gets batches at
-	// all. hasUnseenBatches only keeps a log line from being repeated. See learnForBatches.
-	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool
+	guarded atomic.Bool
 
 	// turn is how long the handler's goroutines wait for each other's transactions, as a time.Duration.
 	turn                atomic.Int64
@@ -29,7 +22,8 @@ type consumer struct {
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
 
-	throttle throttle.Throttle
+	isolation Needs
+	throttle  throttle.Throttle
 }
 
 func (p *Processor) consumerOf(c *Call) *consumer {

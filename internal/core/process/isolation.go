@@ -1,6 +1,8 @@
 package process
 
 import (
+	"cmp"
+	"context"
 	"database/sql"
 	"errors"
 
@@ -18,11 +20,7 @@ import (
 // txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
 // and otherwise sql.LevelDefault.
 func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
-	chosen = c.settings.isolation
-	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
-		chosen = *learned
-	}
-
+	chosen = cmp.Or(c.settings.isolation, c.consumer.isolation.Level())
 	if chosen != sql.LevelDefault {
 		return &sql.TxOptions{Isolation: chosen}, chosen
 	}
@@ -39,9 +37,28 @@ func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
 	return p.Options
 }
 
-// hasChosenIsolation reports whether the inbox has chosen the transaction's isolation level. Otherwise the level is the
-// user's configured level or the server's default.
-func (t *Transaction) hasChosenIsolation() bool { return t.isolation != sql.LevelDefault }
+// chooseBatchIsolation sets the level of a batch, unless the user or an earlier transaction has set a level.
+func (t *Transaction) chooseBatchIsolation(ctx context.Context) (err error) {
+	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
+	if len(t.Members) == 1 || hasLevel {
+		return nil
+	}
+
+	members := make([]*Needs, len(t.Members))
+	for i, m := range t.Members {
+		members[i] = &m.Call.consumer.isolation
+	}
+
+	t.isolation, err = ForBatch(ctx, t.p.DB, members)
+	if t.isolation != sql.LevelDefault {
+		t.options = &sql.TxOptions{Isolation: t.isolation}
+	}
+
+	return err
+}
+
+// AvoidsBatches reports whether the call's consumer must run alone, because no isolation level suits its batches.
+func (c *Call) AvoidsBatches() bool { return c.consumer.isolation.AvoidsBatches() }
 
 // toleratedConflicts is how many conflicts of an event only repeat its handler. While conflicts are rare, that costs the
 // service less than the read locks of SERIALIZABLE.
@@ -50,24 +67,6 @@ const toleratedConflicts = 2
 // keepsConflicting reports whether the call's next conflict may change its isolation level.
 func (c *Call) keepsConflicting() bool {
 	return c.settings.conflicts >= toleratedConflicts || c.IsThrottled()
-}
-
-// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again,
-// because a handler may take another path.
-func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
-	before := c.consumer.isolation.Load()
-	if before != nil && level <= *before {
-		return
-	}
-
-	raised := c.consumer.isolation.CompareAndSwap(before, &level)
-	if !raised {
-		return
-	}
-
-	fields := c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()})
-	p.DB.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, "+
-		"because it could read from an outdated snapshot", fields)
 }
 
 // NoteSerializable implements [session.Handler].
