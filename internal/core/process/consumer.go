@@ -3,6 +3,7 @@ package process
 import (
 	"sync/atomic"
 
+	"github.com/watermill-inbox/inbox/internal/core/isolation"
 	"github.com/watermill-inbox/inbox/internal/core/throttle"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
@@ -22,7 +23,7 @@ type consumer struct {
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
 
-	isolation Needs
+	isolation isolation.Needs
 	throttle  throttle.Throttle
 }
 

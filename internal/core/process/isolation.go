@@ -9,13 +9,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/isolation"
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 )
-
-// On MySQL and MariaDB, a handler's transaction can read from a snapshot that is older than what the same statement
-// would see on a pool. Package session detects that, and names the isolation level that the handler needs. This file
-// remembers that level for the consumer, and begins its later transactions there. batchisolation.go has the rules for
-// batches.
 
 // txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
 // and otherwise sql.LevelDefault.
@@ -44,12 +40,12 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) (err error) {
 		return nil
 	}
 
-	members := make([]*Needs, len(t.Members))
+	members := make([]*isolation.Needs, len(t.Members))
 	for i, m := range t.Members {
 		members[i] = &m.Call.consumer.isolation
 	}
 
-	t.isolation, err = ForBatch(ctx, t.p.DB, members)
+	t.isolation, err = isolation.ForBatch(ctx, t.p.DB, members)
 	if t.isolation != sql.LevelDefault {
 		t.options = &sql.TxOptions{Isolation: t.isolation}
 	}

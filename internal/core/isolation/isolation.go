@@ -1,4 +1,19 @@
-package process
+// Package isolation chooses the isolation levels of a consumer's transactions on MySQL and MariaDB. Add a case to
+// TestLevels before changing its rule.
+//
+// A handler's transaction can read from a snapshot that is older than what the same statement would see on a pool.
+// Package session detects that, and names the level that the handler needs. The consumer's later transactions begin at
+// that level.
+//
+// At REPEATABLE READ, the default of MySQL and MariaDB, the later members of a batch would read from the snapshot of
+// the first member. Unless the user has set a level, a batch therefore gets another level, according to what its
+// handler has done so far:
+//
+//	the handler                        its batches
+//	does not read                      run at SERIALIZABLE, which then adds no locks
+//	reads, and needs no gap locks      run at READ COMMITTED
+//	reads, and needs gap locks         are given up, and its events run alone
+package isolation
 
 import (
 	"context"
@@ -12,15 +27,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
-
-// At REPEATABLE READ, the default of MySQL and MariaDB, the later members of a batch would read from the snapshot of
-// the first member. Unless the user has set a level, a batch therefore gets another level, according to what its
-// handler has done so far:
-//
-//	the handler                        its batches
-//	does not read                      run at SERIALIZABLE, which then adds no locks
-//	reads, and needs no gap locks      run at READ COMMITTED
-//	reads, and needs gap locks         are given up, and its events run alone
 
 // Needs is what the inbox has learned about the isolation that a consumer's handler needs. It is safe for concurrent use.
 type Needs struct {
