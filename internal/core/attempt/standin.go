@@ -6,6 +6,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
+// NewStandIn returns the message that a handler gets instead of msg, so that its ack cannot reach the broker before the
+// commit. The stand-in shares the context, the metadata and the payload of msg.
+func NewStandIn(msg *message.Message) *message.Message {
+	standIn := message.NewMessageWithContext(msg.Context(), msg.UUID, msg.Payload)
+	standIn.Metadata = msg.Metadata
+
+	return standIn
+}
+
 // standIn is the message that a subscriber's handler gets instead of the dispatched message, if it has no transaction.
 type standIn struct{ message, original *message.Message }
 

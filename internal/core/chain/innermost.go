@@ -118,8 +118,7 @@ func callStored(h message.HandlerFunc, msg *message.Message, a *attempt.Attempt)
 	}
 
 	ctx := msg.Context()
-	standIn := message.NewMessageWithContext(ctx, msg.UUID, msg.Payload)
-	standIn.Metadata = msg.Metadata
+	standIn := attempt.NewStandIn(msg)
 	a.NoteStandIn(standIn, msg)
 
 	hasSucceeded := false
