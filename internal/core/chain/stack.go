@@ -11,6 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
@@ -25,18 +26,22 @@ import (
 // Parts is a set of known code that ran around or in a handler.
 type Parts uint16
 
-// All parts except OuterTx are found on the call stack.
+// Watermill's middlewares.
 const (
-	Retry Parts = 1 << iota
-	PoisonQueue
-	IgnoreErrors
-	Deduplicator
-	CircuitBreaker
-	Timeout
-	RequestHandler // a command handler of Watermill's requestreply component
-	PoolWrite      // Exec or BeginTx of database/sql
-	OuterTx        // a lookup of a transaction that was in the context before the inbox began its own
-	Unknown        // a middleware of Watermill that this package does not know
+	Retry          = Parts(inspect.Retry)
+	PoisonQueue    = Parts(inspect.PoisonQueue)
+	IgnoreErrors   = Parts(inspect.IgnoreErrors)
+	Deduplicator   = Parts(inspect.Deduplicator)
+	CircuitBreaker = Parts(inspect.CircuitBreaker)
+	Timeout        = Parts(inspect.Timeout)
+	Unknown        = Parts(inspect.UnknownMiddleware)
+)
+
+// Other code. All parts except OuterTx are found on the call stack.
+const (
+	RequestHandler = Unknown << (1 + iota) // a command handler of Watermill's requestreply component
+	PoolWrite                              // Exec or BeginTx of database/sql
+	OuterTx                                // a lookup of a transaction that was in the context before the inbox began its own
 
 	backoff    // the loop in which Retry waits between attempts
 	nameLookup // message.SubscriberNameFromCtx
@@ -47,22 +52,6 @@ const (
 
 // Has reports whether the set contains part.
 func (p Parts) Has(part Parts) bool { return p&part != 0 }
-
-// Watermill's code is identified by the folder of its package and by its exported names, which only a breaking release
-// can change. The function's own package would not do, because inlining moves a closure into its caller's package.
-const (
-	middlewareFolder   = "/message/router/middleware"
-	requestReplyFolder = "/components/requestreply"
-)
-
-// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A
-// middleware that does not concern the inbox has no part.
-var middlewares = map[string]Parts{
-	"retry": Retry, "poisonqueue": PoisonQueue, "ignoreerrors": IgnoreErrors,
-	"deduplicator": Deduplicator, "deduplicatingpublisherdecorator": 0,
-	"circuitbreaker": CircuitBreaker, "correlationid": 0, "delayonerror": 0, "duplicator": 0, "instantack": 0,
-	"randomfail": 0, "randompanic": 0, "recoverer": 0, "throttle": 0, "timeout": Timeout,
-}
 
 var functions = map[string]Parts{
 	nameOf((*sql.DB).ExecContext):         PoolWrite,
@@ -86,31 +75,15 @@ func nameOf(function any) string {
 // identify returns the part to which a frame belongs, or 0.
 func identify(frame runtime.Frame) Parts {
 	switch folder := path.Dir(frame.File); {
-	case strings.HasSuffix(folder, middlewareFolder):
-		return identifyMiddleware(frame.Function)
-	case strings.HasSuffix(folder, requestReplyFolder) && strings.Contains(frame.Function, ".NewCommandHandler"):
+	case strings.HasSuffix(folder, inspect.MiddlewareFolder):
+		return Parts(inspect.IdentifyMiddleware(frame.Function))
+	case strings.HasSuffix(folder, "/components/requestreply") && strings.Contains(frame.Function, ".NewCommandHandler"):
 		return RequestHandler
 	case strings.HasPrefix(frame.Function, "github.com/cenkalti/backoff"):
 		return backoff
 	default:
 		return functions[frame.Function]
 	}
-}
-
-// identifyMiddleware reads a name such as main.setUp.Retry.Middleware.func1 from its end, because inlining puts the
-// callers first.
-func identifyMiddleware(function string) Parts {
-	words := strings.FieldsFunc(strings.ToLower(function), func(r rune) bool {
-		return strings.ContainsRune(".(*)-", r)
-	})
-
-	for _, word := range slices.Backward(words) {
-		if part, ok := middlewares[word]; ok {
-			return part
-		}
-	}
-
-	return Unknown
 }
 
 // partsByPC caches partAt. The size of the program bounds it.
@@ -221,7 +194,7 @@ var ownFolder = func() string {
 // neverFails reports whether a frame is known to pass every message on to the handler.
 func neverFails(frame runtime.Frame) bool {
 	switch folder := path.Dir(frame.File); {
-	case strings.HasSuffix(folder, middlewareFolder):
+	case strings.HasSuffix(folder, inspect.MiddlewareFolder):
 		return !strings.Contains(frame.Function, ".Random") // RandomFail and RandomPanic may skip the handler
 	case folder == ownFolder, folder == ownFolder+"/cqrsinbox", strings.HasPrefix(folder, ownFolder+"/internal/"):
 		return true
