@@ -1,5 +1,5 @@
 // Package inspect reads the settings that Watermill's router and clients keep in unexported fields, because they have
-// no API for them. It writes none of these fields.
+// no API for them. It writes none of these fields. It also recognises Watermill's middlewares by their names.
 //
 // Every answer is a fact or "no": a field that another version lacks, or a wrapper with several clients, yields
 // nothing. tests/watermill/start fails if a supported version has renamed a field.

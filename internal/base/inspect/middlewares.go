@@ -48,3 +48,10 @@ func IdentifyMiddleware(function string) Middleware {
 
 	return UnknownMiddleware
 }
+
+// IsAmong reports whether m is in a list such as [Handler].Middlewares.
+func (m Middleware) IsAmong(functions []string) bool {
+	return slices.ContainsFunc(functions, func(function string) bool {
+		return strings.HasPrefix(function, watermill+MiddlewareFolder+".") && IdentifyMiddleware(function) == m
+	})
+}

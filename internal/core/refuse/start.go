@@ -14,13 +14,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// The names of the middlewares that lose events. The core does not import their package, which has dependencies.
-const (
-	watermillMiddleware = "github.com/ThreeDotsLabs/watermill/message/router/middleware."
-	instantAck          = watermillMiddleware + "InstantAck"
-	deduplicator        = watermillMiddleware + "(*Deduplicator).Middleware-fm"
-)
-
 // Start refuses the settings of Watermill's routers and clients that lose events. It returns each refusal, and also
 // logs it, because `go router.Run(ctx)` drops the error.
 type Start struct {
@@ -143,11 +136,11 @@ func (s *Start) Router(r *message.Router, own func(handlers []string) error) fun
 func (s *Start) handler(h inspect.Handler, outside []string) error {
 	errs := []error{s.Subscriber(h.Name, h.Subscriber), s.HandlerPublisher(h.Name, h.Publisher)}
 
-	if slices.Contains(outside, instantAck) {
+	if inspect.InstantAck.IsAmong(outside) {
 		errs = append(errs, s.refuse(advice.AlreadyAcked, "handler", h.Name))
 	}
 
-	if slices.Contains(h.Middlewares, deduplicator) {
+	if inspect.Deduplicator.IsAmong(h.Middlewares) {
 		errs = append(errs, s.refuse(advice.Deduplicator, "handler", h.Name))
 	}
 
@@ -158,7 +151,7 @@ func (s *Start) handler(h inspect.Handler, outside []string) error {
 func (s *Start) mayBeRefused(h inspect.Handler) bool {
 	_, isBroken := subscriberRule(h.Subscriber)
 	isUnconfirmed := inspect.LacksConfirmations(h.Publisher) || inspect.SkipsConfirmations(h.Publisher)
-	losesEvents := slices.Contains(h.Middlewares, instantAck) || slices.Contains(h.Middlewares, deduplicator)
+	losesEvents := inspect.InstantAck.IsAmong(h.Middlewares) || inspect.Deduplicator.IsAmong(h.Middlewares)
 
 	return isBroken || isUnconfirmed || losesEvents || len(inspect.PoolsHeldBy(h.Subscriber, s.Pool)) > 0
 }
