@@ -30,6 +30,8 @@ const (
 	InProcess            // like AtOnce, for a GoChannel
 )
 
+const fanOutName = "gochannel.FanOut"
+
 type subscriberKey struct{}
 
 // WithSubscriber adds s to the context of a subscription.
@@ -50,7 +52,7 @@ func ForgettingOf(ctx context.Context) Forgetting {
 	switch message.SubscriberNameFromCtx(ctx) {
 	case "gochannel.GoChannel":
 		return InProcess
-	case "gochannel.FanOut":
+	case fanOutName:
 		return AtOnce
 	default:
 		return SubscriberOf(ctx).Forgets
@@ -60,6 +62,14 @@ func ForgettingOf(ctx context.Context) Forgetting {
 // IsOnlyCopy reports whether the message with this context is lost unless its delivery handles it, at least in a
 // shutdown.
 func IsOnlyCopy(ctx context.Context) bool { return ForgettingOf(ctx) >= AtStop }
+
+// HasBroker reports whether the message with this context comes from a broker, which holds the later messages while it
+// waits. A GoChannel, a FanOut and watermill-http have no broker.
+func HasBroker(ctx context.Context) bool {
+	name := message.SubscriberNameFromCtx(ctx)
+
+	return ForgettingOf(ctx) != InProcess && name != fanOutName && name != "http.Subscriber"
+}
 
 // NackMayLose reports whether no broker would keep the message with this context if it were nacked now.
 func NackMayLose(ctx context.Context) bool {
