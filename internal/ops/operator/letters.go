@@ -18,10 +18,17 @@ import (
 
 // This file finds the letters of an event's collisions without its links, which are purged with the event's record. A
 // letter has the event of its duplicate, except that "#" and a hash of the payload follow the id. That stays true after
-// a requeue, and for the letters of inbox.WithCollisionDeadLetters. Package worker makes these ids.
+// a requeue, and for the letters of inbox.WithCollisionDeadLetters.
 
-const letterHashSize = 8
+// LetterID returns the id of a collision's letter. It depends on the payload, so that redeliveries of the message are
+// duplicates. The id decides the key: do not change its form.
+func LetterID(eventID string, payload []byte) string {
+	hash := sha256.Sum256(payload)
 
+	return eventID + "#" + hex.EncodeToString(hash[:8])
+}
+
+// letterID matches the results of [LetterID].
 var letterID = regexp.MustCompile(`(?s)^(.*)#[0-9a-f]{16}$`)
 
 // CutLetterID returns the id of the event with which a letter has collided. It reports whether id has the form of a
@@ -160,9 +167,7 @@ func (o *Operator) isLetter(ctx context.Context, e Entry) (bool, error) {
 		return slices.Contains(linked, e.Key), err
 	}
 
-	hash := sha256.Sum256(payload)
-
-	return strings.HasSuffix(e.Event.ID, hex.EncodeToString(hash[:letterHashSize])), nil
+	return e.Event.ID == LetterID(ev.ID, payload), nil
 }
 
 // receivedPayload returns an event's payload as it was before any edit, if the database still has it.
