@@ -111,7 +111,7 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
 		if c.State == inbox.HealthDown {
 			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, "+
-				"or inbox mark %[1]s scales-to-zero", shellArgument(c.Consumer))
+				"or inbox mark %[1]s scales-to-zero", bridge.ShellArgument(c.Consumer))
 		}
 
 		// A backlog endangers no guarantee, so it is no finding. A paused consumer with a backlog has the state

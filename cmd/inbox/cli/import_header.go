@@ -37,6 +37,6 @@ func (h *headerHint) note(id string) {
 func (h *headerHint) warn(w io.Writer) {
 	if h.hasUUIDs && !h.hasOtherKinds && !isUUIDOrULID(h.first) {
 		fmt.Fprintf(w, "warning: the first line counts as an id, although all other lines are UUIDs or ULIDs; "+
-			"if it is a header, pass --column %s\n", shellWord(bridge.Printable(h.first)))
+			"if it is a header, pass --column %s\n", bridge.ShellWord(bridge.Printable(h.first)))
 	}
 }

@@ -85,7 +85,7 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown })
 	if i >= 0 {
 		fmt.Fprintf(b, "If a consumer was removed on purpose: inbox mark %s retired\n",
-			shellArgument(h.Consumers[i].Consumer))
+			bridge.ShellArgument(h.Consumers[i].Consumer))
 	}
 
 	b.WriteString("\n")
@@ -126,12 +126,12 @@ func writePauses(b *strings.Builder, health inbox.Health) {
 	for _, consumer := range health.Stats.Paused {
 		if healthOf(health, consumer).IgnoresPause {
 			fmt.Fprintf(b, "%s keeps running: %s. To end the pause: inbox resume %s\n",
-				bridge.Escape(consumer), pauseIsIgnored, shellArgument(consumer))
+				bridge.Escape(consumer), pauseIsIgnored, bridge.ShellArgument(consumer))
 
 			continue
 		}
 
-		fmt.Fprintf(b, "%s is paused: inbox resume %s\n", bridge.Escape(consumer), shellArgument(consumer))
+		fmt.Fprintf(b, "%s is paused: inbox resume %s\n", bridge.Escape(consumer), bridge.ShellArgument(consumer))
 
 		if p, ok := health.Stats.Pauses[consumer]; ok {
 			fmt.Fprintf(b, "  paused %s%s\n", ago(p.At), bridge.Escape(describeAuthor(p.By, p.Reason)))

@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // plural returns a number with a regular noun.
@@ -74,7 +72,3 @@ func quoteFirstNames(names []string) string {
 
 	return list
 }
-
-func shellWord(text string) string { return bridge.ShellWord(text) }
-
-func shellArgument(text string) string { return bridge.ShellArgument(text) }
