@@ -45,8 +45,10 @@ func (t *Transaction) finishSuspended(cause error) {
 	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
 	defer cancel()
 
-	// After a failure, the event comes again.
-	_ = t.p.DB.Write(ctx, func(tx *store.Tx) error { return guard.Resume(ctx, tx, m.Call.Event.Key) })
+	err := t.p.DB.Write(ctx, func(tx *store.Tx) error { return guard.Resume(ctx, tx, m.Call.Event.Key) })
+	if err != nil {
+		advice.UnrecordedCommit.Log(t.p.DB.Settings.Logger, err, m.Call.Event.LogFields())
+	}
 }
 
 // rejectPartialCommit is called after a failed transaction. If a handler has committed a part of its work, it undoes
