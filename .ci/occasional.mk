@@ -72,8 +72,8 @@ bench_figures: bench_adoption bench_contention ## Measure all figures of docs/pe
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
 
 .PHONY: bench_adoption
-bench_adoption: ## Measure only the figures of the README's diff, into tests/bench/adoption.json; 25 minutes
-	@go run ./tests/bench -json tests/bench/adoption.json -rtt 1ms -rounds 5 -duration 2s -drivers pgx,mysql -group adoption,connector $(ARGS)
+bench_adoption: ## Measure only the figures of the README's diff, into tests/bench/adoption.json; 27 minutes
+	@go run ./tests/bench -json tests/bench/adoption.json -rtt 1ms -rounds 5 -duration 2s -drivers pgx,mysql -group adoption,connector,pgxpool $(ARGS)
 
 .PHONY: bench_contention
 bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 3 minutes

@@ -1,5 +1,5 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the groups up to coldstart have, except connector.
+// the driver mysql, which the groups up to coldstart have, except connector and pgxpool.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
@@ -7,6 +7,7 @@
 //
 //   - adoption: a service behind Kafka before and after the README's diff, also with the preset and with batching
 //   - connector: the same service on pgxinbox.Pipelined, beside a hand-written inbox
+//   - pgxpool: a service on a pgx pool before and after pgxinbox.New
 //   - ordering: Inbox.AddHandler with and without an ordering key, behind Kafka
 //   - transactions: handlers with and without an inbox
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
@@ -62,6 +63,7 @@ type benchGroup struct {
 var groups = []benchGroup{
 	{"adoption", adoption},
 	{"connector", connector},
+	{"pgxpool", onPgxPool},
 	{"ordering", ordering},
 	{"transactions", transactions},
 	{"batching", sharing},

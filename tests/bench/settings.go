@@ -58,7 +58,7 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.rows, "rows", "upkeep, steady, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
-	flags.Var(&set.rtts, "rtt", "adoption, connector, ordering, batching, publishing, pipeline: times added to each round trip to the database")
+	flags.Var(&set.rtts, "rtt", "adoption, connector, pgxpool, ordering, batching, publishing, pipeline: times added to each round trip to the database")
 	flags.Var(&set.handlers, "handlers", "batching: kinds of handlers")
 	flags.IntVar(&set.prefetch, "prefetch", 512, "batching, pipeline: events in flight")
 	flags.Var(&set.brokers, "brokers", "brokers: on which")
@@ -89,7 +89,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"adoption", "connector", "ordering", "transactions", "batching", "joining", "rereading", "contention", "webquery", "publishing", "cost", "coldstart"}
+		known = words{"adoption", "connector", "pgxpool", "ordering", "transactions", "batching", "joining", "rereading", "contention", "webquery", "publishing", "cost", "coldstart"}
 	}
 
 	return set, errors.Join(

@@ -164,11 +164,16 @@ func throughInbox(db *sql.DB, via access, opts ...inbox.Option) (deliver func(ct
 }
 
 func newInbox(db *sql.DB, opts ...inbox.Option) (*inbox.Inbox, error) {
-	return inbox.New(db, dialectOf(db), append([]inbox.Option{
+	return inbox.New(db, dialectOf(db), append(benchOptions(), opts...)...)
+}
+
+// benchOptions name the table, and stand in for the router's names.
+func benchOptions() []inbox.Option {
+	return []inbox.Option{
 		inbox.WithTable("bench.inbox"),
 		inbox.WithConsumer(func(*message.Message) string { return "billing" }),
 		inbox.WithSource(func(*message.Message) string { return "orders" }),
-	}, opts...)...)
+	}
 }
 
 func dialectOf(db *sql.DB) inbox.Dialect {

@@ -42,7 +42,7 @@ func (g *group) adoptions() (byDatabase [][]adoption) {
 	return byDatabase
 }
 
-// headline returns the README's table: the ratios of changes, with a column for each database.
+// headline returns the README's table: the ratios of changes, with a column for each database. The group pgxpool adds a row.
 func (g *group) headline() string {
 	shown := []string{"a transaction of 4 statements", "one GORM Create", "three GORM Creates", "one INSERT without a transaction"}
 
@@ -54,10 +54,27 @@ func (g *group) headline() string {
 			if slices.Contains(shown, a.handler) {
 				table.set(a.handler, a.database, withRange(a.by[results.After].Ratio))
 			}
+
+			if onPool, ok := g.onPgxPool(a); ok && a.handler == shown[0] {
+				table.set("the same on a pgx pool, with `pgxinbox.New`", a.database, withRange(onPool.by[results.After].Ratio))
+			}
 		}
 	}
 
 	return table.String()
+}
+
+// onPgxPool returns the comparison of the group pgxpool that has the database and the handler of a.
+func (g *group) onPgxPool(a adoption) (adoption, bool) {
+	pools := g.others["pgxpool"]
+
+	for _, other := range slices.Concat(pools.adoptions()...) {
+		if other.database == a.database && other.handler == a.handler {
+			return other, true
+		}
+	}
+
+	return adoption{}, false
 }
 
 func rangeOf(s results.Spread) string { return fmt.Sprintf("%.2f to %.2f", s.Min, s.Max) }
@@ -109,6 +126,19 @@ func (g *group) rivals() string {
 		set("Connector", withRange(pipelined.Ratio))
 		set("With a preset: hand-written", withRange(by[results.PresetByHand].BaselineRatio))
 		set("With a preset: connector", withRange(by[results.PresetPipelined].BaselineRatio))
+	}) + g.source()
+}
+
+// pools returns the table of the group pgxpool.
+func (g *group) pools() string {
+	return g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
+		before, after := by[results.Before], by[results.After]
+
+		set("Round trips before", fmt.Sprintf("%.0f", before.RoundTrips))
+		set("Round trips after", fmt.Sprintf("%.0f", after.RoundTrips))
+		set("Rate before", perSecond(before.Rate.Median))
+		set("Ratio", withRange(after.Ratio))
+		set("With a preset", withRange(by[results.PresetAfter].BaselineRatio))
 	}) + g.source()
 }
 

@@ -62,6 +62,7 @@ func fillPage(files map[string][]byte, path string, measured map[string]group) e
 	page = section.ReplaceAllFunc(page, func(old []byte) []byte {
 		parts := section.FindSubmatch(old)
 		g := measured[string(parts[3])]
+		g.others = measured
 		view := views[string(parts[2])]
 
 		switch {

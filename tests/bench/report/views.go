@@ -15,6 +15,7 @@ import (
 type group struct {
 	machine     results.Machine
 	comparisons []results.Comparison
+	others      map[string]group // all groups, by name
 
 	charts map[string][]byte // charts that its text refers to, by file name
 	err    error
@@ -31,6 +32,7 @@ var views = map[string]func(g *group) string{
 	"headline": (*group).headline,
 	"changes":  (*group).changes,
 	"rivals":   (*group).rivals,
+	"pools":    (*group).pools,
 	"presets":  (*group).presets,
 }
 
