@@ -159,7 +159,7 @@ func (db *DB) AdmitFewerHandlers() bool {
 
 func (db *DB) logQueueing(consumer string) {
 	db.Settings.Logger.Info("Inbox has queued a consumer's messages for a minute, because the connection pool is full; "+
-		"raise SetMaxOpenConns above the number of messages in flight", watermill.LogFields{
+		"raise SetMaxOpenConns, or a pgx pool's MaxConns, above the number of messages in flight", watermill.LogFields{
 		"consumer":  identity.Printable(consumer),
 		"pool_size": db.Pool.Stats().MaxOpenConnections,
 	})

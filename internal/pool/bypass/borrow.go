@@ -81,7 +81,8 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 	case errors.Is(cause, errHeldByHandlers):
 		neededSize := max(pool.Size+1, gate.SmallestSharedPool)
 		problem := fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size)
-		fix := fmt.Sprintf("pass msg.Context(), or, if it only reads, raise SetMaxOpenConns to %d or more", neededSize)
+		fix := fmt.Sprintf("pass msg.Context(), or, if it only reads, raise SetMaxOpenConns to %d or more "+
+			"(on a pgx pool, MaxConns)", neededSize)
 
 		return nil, s.fail(problem, fix)
 	case errors.Is(cause, errGivingWay):
