@@ -28,11 +28,13 @@ func Open(dsn string) (*sql.DB, error) {
 // with one transaction then needs as many round trips as without the inbox. All other transactions run as before.
 //
 // c must come from stdlib.GetConnector or stdlib.GetPoolConnector; otherwise connecting fails. Put a wrapper such as
-// otelsql around the result. With a pgxpool.Pool, leave the idle connections to that pool:
+// otelsql around the result. For a pgxpool.Pool, call [New], unless you need such a wrapper or the sql.DB itself. These
+// lines build the same inbox, but the caller must close db and ib.DB():
 //
 //	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
 //	db.SetMaxIdleConns(0)
 //	db.SetMaxOpenConns(int(pool.Config().MaxConns))
+//	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements())
 //
 // [sql.Conn.Raw] no longer passes a *stdlib.Conn, so assert interface{ Conn() *pgx.Conn } instead; inbox.Raw is
 // unchanged. A tracer sees the pipelined statements only if it is a [pgx.BatchTracer].

@@ -9,14 +9,44 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
-// The service and the inbox share a pool. With batching, all messages that share a transaction are written by one COPY.
-func Example() {
+// A repository writes in the event's transaction if it gets the message's context.
+func ExampleNew() {
+	var (
+		router *message.Router    // from message.NewRouter
+		orders message.Subscriber // of a broker
+	)
+
+	pool, err := pgxpool.New(context.Background(), "postgres://localhost/shop")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+
+	ib, joined, err := pgxinbox.New(pool)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	if err := ib.Migrate(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+
+	router.AddPlugin(ib.Plugin)
+	router.AddMiddleware(ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", orders, func(msg *message.Message) error {
+		_, err := joined.Exec(msg.Context(), "INSERT INTO charges (order_id) VALUES ($1)", string(msg.Payload))
+
+		return err
+	})
+}
+
+// With batching, all messages that share a transaction are written by one COPY.
+func ExampleTxFromContext() {
 	var (
 		router *message.Router    // from message.NewRouter
 		orders message.Subscriber // of a broker, with many messages in flight
@@ -28,11 +58,7 @@ func Example() {
 	}
 	defer pool.Close()
 
-	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
-	db.SetMaxIdleConns(0)
-	db.SetMaxOpenConns(int(pool.Config().MaxConns))
-
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements(), inbox.WithBatching(256))
+	ib, _, err := pgxinbox.New(pool, inbox.WithBatching(256))
 	if err != nil {
 		log.Fatal(err)
 	}

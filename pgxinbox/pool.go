@@ -13,22 +13,26 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// Pool is the equivalent of [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as
-// sqlc's DBTX. With the context of a handler, its statements run in the event's transaction and Begin sets a savepoint.
+// Pool is the equivalent of [inbox.Inbox.DB] for code that is written against a pgx pool, and implements sqlc's
+// DBTX. With the context of a handler, its statements run in the event's transaction and Begin sets a savepoint.
 // Under [inbox.Inbox.Subscriber] alone, that holds only within [inbox.InTx]. Otherwise it delegates to the underlying
 // pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is safe for concurrent use.
 //
 // In a handler, the results of SendBatch are buffered, and the Conn method of rows and transactions returns nil. The
 // following return errors there: a batch with BeginTx, the options BeginQuery and CommitQuery, large objects, and a
 // [pgx.CopyFromSource] that uses the transaction.
+//
+// For Stat, Config, Reset and Close, use the pgx pool. A connection from its Acquire never joins a handler's
+// transaction, so use Begin or [TxFromContext] in a handler.
 type Pool struct {
 	statements
 
 	pool *pgxpool.Pool
 }
 
-// NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
-// pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
+// NewPool returns a pool that joins the transactions of ib. Most services call [New] instead, which also creates the
+// inbox. The inbox must use pgx's driver and the same database as pool; [Pipelined] shows how it can share pool.
+// NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
 //
 // If the pool's PrepareConn or BeforeAcquire reads a value of its context, such as a tenant, each statement or transaction
 // of a handler first calls AfterRelease and that hook. See

@@ -68,7 +68,7 @@ func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
 		c, ok := bridge.FindConn[interface{ Conn() *pgx.Conn }](driverConn)
 		if !ok {
 			return fmt.Errorf("pgxinbox: the inbox's database is not opened with pgx, but has connections of type %T: "+
-				"use stdlib.OpenDBFromPool", driverConn)
+				"create the inbox with pgxinbox.New, or open its database with pgxinbox.Open", driverConn)
 		}
 
 		if c.Conn().PgConn().TxStatus() == idle {

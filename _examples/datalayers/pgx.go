@@ -11,7 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
-// ChargeWithPgxPool takes pgbilling.New(pgxinbox.NewPool(ib, pool)), which sqlc generates with sql_package: pgx/v5.
+// ChargeWithPgxPool takes queries on the pool that pgxinbox.New returns. sqlc generates them with sql_package: pgx/v5.
 func ChargeWithPgxPool(queries *pgbilling.Queries) message.NoPublishHandlerFunc {
 	return onOrder(func(ctx context.Context, o order) error {
 		return queries.CreateCharge(ctx, pgbilling.CreateChargeParams{OrderID: o.OrderID, Cents: o.AmountCents})

@@ -34,10 +34,22 @@ import (
 
 // stack is a data layer as its own documentation opens it, with settings that are not the defaults.
 type stack struct {
-	pool *sql.DB
-	join func(ib *inbox.Inbox) // the manual's recipe
+	adopt recipe
 	// use inserts a charge, and returns values that depend on the settings.
 	use func(ctx context.Context) (string, error)
+}
+
+// recipe creates an inbox, and joins a data layer to it as the manual says.
+type recipe func(t *testing.T, db database) *inbox.Inbox
+
+// onPool is the recipe of a data layer that has a sql.DB.
+func onPool(pool *sql.DB, join func(ib *inbox.Inbox)) recipe {
+	return func(t *testing.T, db database) *inbox.Inbox {
+		ib := newInboxOn(t, pool, db)
+		join(ib)
+
+		return ib
+	}
 }
 
 const (
@@ -45,11 +57,17 @@ const (
 	insertOne  = "INSERT INTO charges (order_id, cents) VALUES ('4711', 995)"
 )
 
+func optionsFor(t *testing.T, db database) []inbox.Option {
+	return []inbox.Option{
+		inbox.WithTable(db.schema + ".inbox"), inbox.WithLogger(inboxtest.StrictLogger(t)),
+		inbox.WithConsumer(func(*message.Message) string { return "billing" }),
+	}
+}
+
 func newInboxOn(t *testing.T, pool *sql.DB, db database) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(pool, db.dialect, inbox.WithTable(db.schema+".inbox"), inbox.WithLogger(inboxtest.StrictLogger(t)),
-		inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	ib, err := inbox.New(pool, db.dialect, optionsFor(t, db)...)
 	check(t, err)
 	t.Cleanup(func() { check(t, errors.Join(ib.DB().Close(), pool.Close())) })
 
@@ -84,8 +102,7 @@ func TestARecipeKeepsTheSettings(t *testing.T) {
 
 			compare(t.Context(), "before")
 
-			ib := newInboxOn(t, s.pool, db)
-			s.join(ib)
+			ib := s.adopt(t, db)
 			compare(t.Context(), "in a web request")
 
 			_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -121,10 +138,10 @@ func gormStack(t *testing.T, dialector gorm.Dialector) stack {
 	pool, err := orm.DB()
 	check(t, err)
 
-	return stack{pool, func(ib *inbox.Inbox) {
+	return stack{onPool(pool, func(ib *inbox.Inbox) {
 		orm, err = JoinGORM(orm, ib, newConfig())
 		check(t, err)
-	}, func(ctx context.Context) (string, error) {
+	}), func(ctx context.Context) (string, error) {
 		var noon time.Time
 
 		err := errors.Join(
@@ -143,7 +160,7 @@ func sqlxStack(t *testing.T, dsn string) stack {
 	db.MapperFunc(strings.ToUpper)
 	db = db.Unsafe()
 
-	return stack{db.DB, func(ib *inbox.Inbox) { db.DB = ib.DB() }, func(ctx context.Context) (string, error) {
+	return stack{onPool(db.DB, func(ib *inbox.Inbox) { db.DB = ib.DB() }), func(ctx context.Context) (string, error) {
 		var row struct{ Zone string }
 
 		err := db.GetContext(ctx, &row, db.Rebind(insertOne+` RETURNING id, current_setting(?) AS "ZONE"`), "TimeZone")
@@ -156,7 +173,7 @@ func bunStack(t *testing.T, dsn string) stack {
 	newDB := func(pool *sql.DB) *bun.DB { return bun.NewDB(pool, pgdialect.New(), bun.WithDiscardUnknownColumns()) }
 	db := newDB(open(t, "pgx", dsn+inShanghai))
 
-	return stack{db.DB, func(ib *inbox.Inbox) { db = newDB(ib.DB()) }, func(ctx context.Context) (string, error) {
+	return stack{onPool(db.DB, func(ib *inbox.Inbox) { db = newDB(ib.DB()) }), func(ctx context.Context) (string, error) {
 		var row struct{ Zone string }
 
 		err := db.NewRaw(insertOne+" RETURNING id, current_setting('TimeZone') AS zone").Scan(ctx, &row)
@@ -172,9 +189,9 @@ func entStack(t *testing.T, dsn string) stack {
 	driver := entsql.OpenDB("postgres", open(t, "pgx", dsn+inShanghai))
 	client := ent.NewClient(append(options, ent.Driver(driver))...)
 
-	return stack{driver.DB(), func(ib *inbox.Inbox) {
+	return stack{onPool(driver.DB(), func(ib *inbox.Inbox) {
 		client = ent.NewClient(append(options, ent.Driver(entsql.OpenDB(driver.Dialect(), ib.DB())))...)
-	}, func(ctx context.Context) (string, error) {
+	}), func(ctx context.Context) (string, error) {
 		logged = ""
 		createErr := client.Charge.Create().SetOrderID("4711").SetCents(995).Exec(ctx)
 		zone, err := client.Charge.Query().Aggregate(func(*entsql.Selector) string { return "max(current_setting('TimeZone'))" }).String(ctx)
@@ -199,13 +216,16 @@ func pgxStack(t *testing.T, dsn string) stack {
 	t.Cleanup(pool.Close)
 
 	queryRow := pool.QueryRow
-	join := func(ib *inbox.Inbox) { queryRow = pgxinbox.NewPool(ib, pool).QueryRow }
+	adopt := func(t *testing.T, db database) *inbox.Inbox {
+		ib, joined, err := pgxinbox.New(pool, optionsFor(t, db)...)
+		check(t, err)
 
-	db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
-	db.SetMaxIdleConns(0)
-	db.SetMaxOpenConns(int(pool.Config().MaxConns))
+		queryRow = joined.QueryRow
 
-	return stack{db, join, func(ctx context.Context) (string, error) {
+		return ib
+	}
+
+	return stack{adopt, func(ctx context.Context) (string, error) {
 		var noon time.Time
 
 		err := queryRow(ctx, insertOne+" RETURNING TIMESTAMP '2026-01-01 12:00:00'").Scan(&noon)

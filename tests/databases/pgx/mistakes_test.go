@@ -249,7 +249,7 @@ func TestOtherDriversAreRefused(t *testing.T) {
 
 				return nil, err
 			})(message.NewMessage("e1", nil))
-			require.ErrorNames(t, err, "not opened with pgx", "stdlib.OpenDBFromPool")
+			require.ErrorNames(t, err, "not opened with pgx", "pgxinbox.New")
 		})
 	}
 }

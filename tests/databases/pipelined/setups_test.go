@@ -88,7 +88,8 @@ func TestAddHandler(t *testing.T) {
 	}
 }
 
-func TestAPgxPool(t *testing.T) {
+// This is the manual's wiring without pgxinbox.New, which tests/databases/pgx covers.
+func TestAPgxPoolByHand(t *testing.T) {
 	t.Parallel()
 
 	var pool *pgxpool.Pool

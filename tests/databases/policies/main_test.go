@@ -94,7 +94,7 @@ func (s *shop) connect(t *testing.T, connector driver.Connector) {
 	s.db = db
 }
 
-// sharePool follows the manual's recipe for pgx.
+// sharePool builds by hand what pgxinbox.New builds, so that a test can pass options of stdlib.
 func (s *shop) sharePool(t *testing.T, configure func(*pgxpool.Config), opts ...stdlib.OptionOpenDB) {
 	t.Helper()
 

@@ -178,18 +178,14 @@ func layersPgx(t *testing.T, s *shop) string {
 	require.OK(t, err)
 	t.Cleanup(pool.Close)
 
-	shared := *s.pool
-	shared.DB = sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
-	shared.SetMaxIdleConns(0)
-	shared.SetMaxOpenConns(int(pool.Config().MaxConns))
-	t.Cleanup(func() { require.OK(t, shared.Close()) })
-
-	s.pool = &shared
-	s.open(inbox.WithoutPreparedStatements())
+	ib, joined, err := pgxinbox.New(pool, inbox.WithTable(s.db.Inbox()), inbox.WithLogger(s.log))
+	require.OK(t, err)
+	require.OK(t, ib.Migrate(t.Context()))
+	s.wire(ib)
 
 	exec := pool.Exec
 	if s.follows {
-		exec = pgxinbox.NewPool(s.ib, pool).Exec
+		exec = joined.Exec
 	}
 
 	return s.runLayersDay(func(ctx context.Context, order string) error {

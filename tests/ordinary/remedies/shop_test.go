@@ -103,7 +103,14 @@ func (s *shop) openWithoutTxTimeout(opts ...inbox.Option) {
 	s.t.Helper()
 
 	defaults := []inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(30 * 24 * time.Hour)}
-	s.ib = s.pool.New(s.t, append(defaults, opts...)...)
+	s.wire(s.pool.New(s.t, append(defaults, opts...)...))
+}
+
+// wire gives the service an inbox, and the README's middlewares.
+func (s *shop) wire(ib *inbox.Inbox) {
+	s.t.Helper()
+
+	s.ib = ib
 	s.repo = s.ib.DB()
 	s.t.Cleanup(func() { require.OK(s.t, s.repo.Close()) })
 
