@@ -20,5 +20,5 @@ func TestTheDesignListsEachFileThatMayUseReflectionOrTheStack(t *testing.T) {
 
 	allowed := find(".golangci.yml", `path: \^(\S+)(?:\\\.go\$|/), text: .* is allowed`)
 	require.Equal(t, "the linter has exceptions", len(allowed) > 0, true)
-	require.Equal(t, "the listed files", find("docs/dev/design.md", "(?m)^\\| `((?:internal|brokers)/\\S+?)(?:\\.go)?` "), allowed)
+	require.Equal(t, "the listed files", find("docs/dev/design.md", "(?m)^\\| `((?:internal|brokers|pgxinbox)/\\S+?)(?:\\.go)?` "), allowed)
 }
