@@ -16,10 +16,13 @@ import (
 //
 //	router.AddSubscriberDecorators(inbox.OneAtATime)
 //
-// Each handler then gets its messages in the subscriber's order. Different handlers still run concurrently.
+// Each handler then gets its messages in the subscriber's order. Different handlers still run concurrently. The messages
+// of [Inbox.AddHandler] and [Inbox.Subscriber] pass at once, because the inbox already dispatches them one at a time,
+// unless their options ask for concurrency.
 //
-// In a shutdown, the messages that the subscriber has already delivered keep their turn. If a message then stays without
-// an ack or a nack for 15 s, the messages behind it are nacked, so that a hung handler cannot block the shutdown.
+// In a shutdown, the messages that the subscriber has already delivered keep their turn, and the subscription ends when
+// the last of them is acked or nacked. If a message gets no answer for 15 s, the messages behind it are nacked and the
+// subscription ends, so that a hung handler cannot block the shutdown.
 //
 // The only error is for a nil subscriber.
 func OneAtATime(sub message.Subscriber) (message.Subscriber, error) {
@@ -76,11 +79,18 @@ func (s *serialSubscriber) Close() error {
 	return s.Subscriber.Close()
 }
 
-// passInTurn returns when in is closed, or when it has given up on a message's answer after the stop.
+// passInTurn returns when in is closed and the last message is answered, or when it has given up on an answer.
 func passInTurn(stopped context.Context, in <-chan *message.Message, out chan<- *message.Message) {
 	var previous msgstate.Answer
 
 	for msg := range in {
+		// The time limit of a dispatched message is already running, and the inbox may abandon it without an answer.
+		if _, isDispatched := AttemptFromContext(msg.Context()); isDispatched {
+			out <- msg
+
+			continue
+		}
+
 		previous.Await(stopped)
 
 		if !previous.IsGiven() && !isGivenWithin(lastTurn, previous) {
@@ -92,6 +102,9 @@ func passInTurn(stopped context.Context, in <-chan *message.Message, out chan<- 
 		previous = msgstate.AnswerOf(msg)
 		out <- msg
 	}
+
+	// A closing router waits for its subscriptions, but not for a call that has begun after Close.
+	isGivenWithin(lastTurn, previous)
 }
 
 func isGivenWithin(limit time.Duration, answer msgstate.Answer) bool {

@@ -143,6 +143,29 @@ func TestOneAtATimeHandlesTheDeliveredMessagesInAShutdown(t *testing.T) {
 	})
 }
 
+// Router.Close waits only for the calls that were running when it began, and for the subscription's end.
+func TestAClosedRouterWaitsForTheLastTurnOfOneAtATime(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		orders := prefetch("a", "b")
+
+		sub, err := inbox.OneAtATime(orders)
+		check(err)
+
+		ctx, stop := context.WithCancel(t.Context())
+		messages, err := sub.Subscribe(ctx, "orders")
+		check(err)
+		stop()
+
+		for msg := range messages {
+			time.AfterFunc(time.Second, func() { msg.Ack() })
+		}
+
+		orders.requireAnswers(t, "ack", "ack")
+	})
+}
+
 func TestAHungHandlerBehindOneAtATimeDoesNotBlockTheShutdown(t *testing.T) {
 	t.Parallel()
 
@@ -152,7 +175,7 @@ func TestAHungHandlerBehindOneAtATimeDoesNotBlockTheShutdown(t *testing.T) {
 		ids, answers []string
 		shutdown     time.Duration
 	}{
-		"alone":              {[]string{"hung"}, []string{"none"}, closeTimeout},
+		"alone":              {[]string{"hung"}, []string{"none"}, 15*time.Second + closeTimeout},
 		"before two waiting": {[]string{"hung", "b", "c"}, []string{"none", "nack", "nack"}, 15*time.Second + closeTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
