@@ -115,6 +115,7 @@ func createDurable(t *testing.T, addr, topic string, oneAtATime bool) natsgo.Jet
 
 	consumer := &natsgo.ConsumerConfig{
 		Durable: "billing", DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), AckPolicy: natsgo.AckExplicitPolicy, AckWait: time.Hour,
+		FilterSubject: topic,
 	}
 	_, err = js.AddConsumer(topic, consumer)
 	require.OK(t, err)
