@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270105155421-230d4e96f3d9
+	github.com/watermill-inbox/inbox v0.0.0-20270105175307-1698d4e2c830
 	go.uber.org/goleak v1.3.0
 	gocloud.dev v0.49.0
 )

@@ -11,7 +11,7 @@ require (
 	github.com/ThreeDotsLabs/watermill-sql/v4 v4.1.3
 	github.com/lib/pq v1.12.3
 	github.com/nats-io/nats.go v1.52.0
-	github.com/watermill-inbox/inbox v0.0.0-20270105155421-230d4e96f3d9
+	github.com/watermill-inbox/inbox v0.0.0-20270105175307-1698d4e2c830
 )
 
 require (
@@ -46,9 +46,9 @@ require (
 	github.com/rabbitmq/amqp091-go v1.14.0 // indirect
 	github.com/rcrowley/go-metrics v0.0.0-20250401214520-65e299d6c5c9 // indirect
 	github.com/sony/gobreaker v1.0.0 // indirect
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270105155421-230d4e96f3d9
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270105155421-230d4e96f3d9
-	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20270105155421-230d4e96f3d9
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270105175307-1698d4e2c830
+	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270105175307-1698d4e2c830
+	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20270105175307-1698d4e2c830
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.44.0 // indirect
 	go.opentelemetry.io/otel/metric v1.44.0 // indirect

@@ -7,8 +7,8 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.316.0
-	github.com/watermill-inbox/inbox v0.0.0-20270105155421-230d4e96f3d9
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20270105155421-230d4e96f3d9
+	github.com/watermill-inbox/inbox v0.0.0-20270105175307-1698d4e2c830
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20270105175307-1698d4e2c830
 )
 
 require github.com/sony/gobreaker v1.0.0 // indirect

@@ -9,8 +9,8 @@ require (
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
 	github.com/ThreeDotsLabs/watermill-sql/v4 v4.1.3
 	github.com/lib/pq v1.12.3
-	github.com/watermill-inbox/inbox v0.0.0-20270105155421-230d4e96f3d9
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270105155421-230d4e96f3d9
+	github.com/watermill-inbox/inbox v0.0.0-20270105175307-1698d4e2c830
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270105175307-1698d4e2c830
 )
 
 require golang.org/x/sync v0.24.0 // indirect
