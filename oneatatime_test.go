@@ -144,7 +144,7 @@ func TestOneAtATimeHandlesTheDeliveredMessagesInAShutdown(t *testing.T) {
 }
 
 // Router.Close waits only for the calls that were running when it began, and for the subscription's end.
-func TestAClosedRouterWaitsForTheLastTurnOfOneAtATime(t *testing.T) {
+func TestOneAtATimeEndsItsSubscriptionAfterTheLastAnswer(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
