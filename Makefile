@@ -1,10 +1,10 @@
 # The everyday targets; .ci/occasional.mk has the others, and `make help` lists both. .ci/stages has the special suites.
 #
-# `make test` needs only Go. `test_full`, `bench` and `up` also need a JDK 17 and Maven (for Apache
+# `make test` needs only Go 1.27. `test_full`, `bench` and `up` also need Java 25 and Maven 3.10 (for Apache
 # Kafka), and install PostgreSQL, MariaDB, RabbitMQ, NATS and Redis from Debian's packages where they are missing.
 
-GOLANGCI_LINT_VERSION = v2.15.0
-NATS_VERSION          = 2.15.3
+GOLANGCI_LINT_VERSION = v2.16.0
+NATS_VERSION          = 2.15.4
 
 LINT    = bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 SERVERS = bin/servers
@@ -49,7 +49,7 @@ CLOUD     = github.com/aws github.com/Azure cloud.google.com google.golang.org/a
 UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
 # often saves the compiler and the tests about 15 % of their time.
-SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
+SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p $(PACKAGES_AT_ONCE) -count=$(COUNT) -run "$(RUN)" -timeout 30m
 
@@ -75,21 +75,7 @@ test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
 test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
-		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(filter-out $(TOO_NEW),$(or $(SUITES),$(QUICK)))
-
-# The workspace, brokers/kafka and the newest NATS server need Go 1.26. On Go 1.25, `make test` uses the oldest dependencies
-# that the other libraries allow.
-ifneq ($(filter go1.25%,$(shell GOWORK=off go env GOVERSION)),)
-test: WORKSPACE    = $(CURDIR)/bin/oldest-go/go.work
-test: OVERLAY      = '-overlay=$(CURDIR)/bin/oldest-go/overlay.json'
-test: NATS_VERSION = 2.14.5
-test: TOO_NEW      = ./brokers/kafka/...
-$(SERVERS) $(REPORT): oldest-go
-
-.PHONY: oldest-go
-oldest-go:
-	@.ci/oldest-go bin/oldest-go
-endif
+		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(or $(SUITES),$(QUICK))
 
 FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
 	pairs of faults, large tables, whole services, the command line, the archive, the metrics, the examples and the docs.

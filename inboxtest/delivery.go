@@ -180,8 +180,7 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 // source is the broker, for one subscription.
 type source struct{ messages chan *message.Message }
 
-// Subscribe ends the subscription with ctx, which a closing router always cancels. The router of Watermill 1.5.1 does
-// not always call Close.
+// Subscribe ends the subscription with ctx, which a closing router always cancels.
 func (s *source) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
 	context.AfterFunc(ctx, func() { close(s.messages) })
 

@@ -8,7 +8,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// A router of Watermill 1.5.1 may end a subscription only through its context, and never call the subscriber's Close.
 func TestASubscriptionEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 

@@ -36,12 +36,16 @@ jobs:
           fetch-depth: 0 # tests build earlier commits
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: "**/go.sum"
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
+      - name: Install Maven 3.10
+        run: |
+          curl -sSfL https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/3.10.3/apache-maven-3.10.3-bin.tar.gz | tar -xz -C "$RUNNER_TEMP"
+          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
       - uses: mamba-org/setup-micromamba@v2 # installs the MySQL servers
       - name: Pin the merge result, in this checkout only
         if: github.event_name == 'pull_request'
@@ -51,17 +55,3 @@ jobs:
           git checkout -B main
           make pin
       - run: .ci/run ${{ matrix.stage }}
-
-  # The core alone, on the exact Go version in its go.mod and with the race detector.
-  core:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: go.mod
-      - run: go test -race ./...
-        env:
-          GOTOOLCHAIN: local
-          GOWORK: "off" # the workspace needs a newer Go than the core

@@ -17,7 +17,7 @@ func TestAHeaderNameIsWhatHTTPAccepts(t *testing.T) {
 	for _, key := range keys {
 		var written strings.Builder
 
-		if err := (http.Header{key: {"value"}}).Write(&written); err != nil { // drops an invalid key, as in nats.go 1.52
+		if err := (http.Header{key: {"value"}}).Write(&written); err != nil { // drops an invalid key
 			t.Fatal(err)
 		}
 

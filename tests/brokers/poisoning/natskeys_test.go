@@ -21,7 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// invalidKey is no header name. nats.go 1.52 drops such a key, and 1.56 refuses its message.
+// invalidKey is no header name. nats.go rejects a message with such a key.
 const invalidKey = "shop:region"
 
 type connectFunc func(url string) (message.Publisher, error)
@@ -46,7 +46,6 @@ type natsTopic struct {
 	name        string
 	publisher   message.Publisher
 	arrived     *natsgo.Subscription
-	refusesKeys bool // true of the linked version of nats.go
 }
 
 func newNATSTopic(t *testing.T, connect connectFunc) *natsTopic {
@@ -70,9 +69,6 @@ func newNATSTopic(t *testing.T, connect connectFunc) *natsTopic {
 	topic.publisher, err = connect(url)
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, topic.publisher.Close()) })
-
-	err = conn.PublishMsg(&natsgo.Msg{Subject: natsgo.NewInbox(), Header: natsgo.Header{invalidKey: {"eu"}}})
-	topic.refusesKeys = errors.Is(err, natsgo.ErrBadHeaderMsg)
 
 	return topic
 }
@@ -134,13 +130,8 @@ func TestAnOutputWithAnInvalidNATSKeyDoesNotStallItsQueue(t *testing.T) {
 			require.Await(t, "the ack", order.Acked())
 		}
 
-		if receipts.refusesKeys {
-			require.Eventually(t, "an event is poisoned", func() bool { return len(s.Poisoned()) > 0 })
-			require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), []string{"invalid"})
-		} else {
-			receipts.requireNext(t, "receipt of invalid")
-		}
-
+		require.Eventually(t, "an event is poisoned", func() bool { return len(s.Poisoned()) > 0 })
+		require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), []string{"invalid"})
 		receipts.requireNext(t, "receipt of valid")
 	})
 }
@@ -161,12 +152,7 @@ func TestAnOutputWithAnInvalidNATSKeyIsNotRetriedForEver(t *testing.T) {
 
 		running.Run(t, router)
 		orders.DeliverIDs(t, "order")
-
-		if receipts.refusesKeys {
-			require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
-		} else {
-			receipts.requireNext(t, "receipt")
-		}
+		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
 	})
 }
 
@@ -208,7 +194,7 @@ func TestADeadLettersCopyWithAnInvalidNATSKeyHoldsUpNoOtherCopy(t *testing.T) {
 			require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
 			orders.Deliver(t, withValidKey("valid"))
 
-			if name == "the preset" || !poison.refusesKeys {
+			if name == "the preset" {
 				poison.requireNext(t, "invalid")
 			}
 

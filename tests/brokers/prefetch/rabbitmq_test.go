@@ -285,7 +285,7 @@ func TestARabbitMQConfigurationThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) 
 	t.Cleanup(func() { require.OK(t, other.Close()) })
 
 	_, err = other.Subscribe(context.Background(), r.topic)
-	require.ErrorNames(t, err, "amqp:", "Config.Consume.Qos", "1048576") // the server or a newer client refuses the size
+	require.ErrorNames(t, err, "amqp:", "Config.Consume.Qos", "1048576")
 
 	_, err = sub.Subscribe(context.Background(), "amq.orders") // RabbitMQ reserves names that begin with amq.
 	require.ErrorNames(t, err, "amqp:", "ACCESS_REFUSED", "amq.orders")

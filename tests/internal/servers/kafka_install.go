@@ -46,13 +46,13 @@ func kafkaCacheDir() (string, error) {
 // download leaves nothing half done and two downloads at once do no harm.
 func installKafka(ctx context.Context, out io.Writer) error {
 	if _, err := exec.LookPath("java"); err != nil {
-		return fmt.Errorf("the broker needs Java 17 or newer (apt-get install openjdk-17-jre-headless): %w", err)
+		return fmt.Errorf("the broker needs Java 25: %w", err)
 	}
 	if _, err := kafkaJars(); err == nil {
 		return nil
 	}
 	if _, err := exec.LookPath("mvn"); err != nil {
-		return fmt.Errorf("downloading Kafka needs Maven (apt-get install maven): %w", err)
+		return fmt.Errorf("downloading Kafka needs Maven 3.10: %w", err)
 	}
 	dir, err := kafkaCacheDir()
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// NATSVersion is the environment variable that selects a NATS server version, such as 2.15.3, instead of Debian's.
+// NATSVersion is the environment variable that selects a NATS server version, such as 2.15.4, instead of Debian's.
 const NATSVersion = "INBOX_TEST_NATS_VERSION"
 
 // installNATS builds the version in [NATSVersion] from its Go module, unless the selected server is already there.

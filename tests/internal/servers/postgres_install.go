@@ -58,7 +58,7 @@ func installPostgres(ctx context.Context, out io.Writer, major string) error {
 // directory.
 func copyFromMaven(ctx context.Context, goal, artifact, written, place string) error {
 	if _, err := exec.LookPath("mvn"); err != nil {
-		return fmt.Errorf("downloading it needs Maven (apt-get install maven): %w", err)
+		return fmt.Errorf("downloading it needs Maven 3.10: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(place), 0o755); err != nil {
 		return err
@@ -70,7 +70,7 @@ func copyFromMaven(ctx context.Context, goal, artifact, written, place string) e
 	defer os.RemoveAll(temp)
 
 	// In temp, because the goal "unpack" leaves notes where it runs.
-	err = runQuietly(ctx, "env", "-C", temp, "mvn", "-q", "-B", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:"+goal,
+	err = runQuietly(ctx, "env", "-C", temp, "mvn", "-q", "-B", "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:"+goal,
 		"-Dartifact="+artifact, "-DoutputDirectory="+temp)
 	if err != nil {
 		return err

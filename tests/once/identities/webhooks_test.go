@@ -35,7 +35,7 @@ func TestWebhooksWithABadSignatureDoNotUseUpTheirId(t *testing.T) {
 
 	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/github", sub, s.write)
 	require.OK(t, err)
-	serveWebhooks(t, router, sub)
+	running.Run(t, router)
 
 	post := func(body, signature string) int {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/github", strings.NewReader(body))
@@ -96,7 +96,7 @@ func TestWebhooksGetTheHandlersStatusUnlessFailuresAreStored(t *testing.T) {
 			sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux}, nil)
 			require.OK(t, err)
 			require.OK(t, test.add(db.New(t), router, sub))
-			serveWebhooks(t, router, sub)
+			running.Run(t, router)
 
 			request, response := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", strings.NewReader("{}")), httptest.NewRecorder()
 			request.Header.Set(wmhttp.HeaderUUID, "order-1")
@@ -106,13 +106,4 @@ func TestWebhooksGetTheHandlersStatusUnlessFailuresAreStored(t *testing.T) {
 			require.Equal(t, "recorded events", db.Count(t, "inbox"), test.stored)
 		})
 	}
-}
-
-// serveWebhooks runs the router until the test ends. It closes the subscriber itself, because the HTTP subscriber ignores
-// its context, and the router of Watermill 1.5.1 does not always call Close.
-func serveWebhooks(t *testing.T, router *message.Router, sub *wmhttp.Subscriber) {
-	t.Helper()
-
-	running.Run(t, router)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
 }

@@ -117,13 +117,12 @@ func revertDiff(t *testing.T, w wiring) string {
 }
 
 // overlayShop returns a flag that adds the example's service to testdata/shop, with code as its service.go. The
-// example's other files import brokers/kafka, which the oldest Go cannot build.
+// example's other files import all broker presets, which would only lengthen the build.
 func overlayShop(t *testing.T, code string) (flag string) {
 	t.Helper()
 
 	service := filepath.Join(t.TempDir(), "service.go")
-	replace := inheritedOverlay(t)
-	replace["testdata/shop/service.go"] = service
+	replace := map[string]string{"testdata/shop/service.go": service}
 
 	for _, name := range []string{"buses.go", "handlers.go", "repository.go"} {
 		replace["testdata/shop/"+name] = example + name
@@ -135,23 +134,6 @@ func overlayShop(t *testing.T, code string) (flag string) {
 	require.OK(t, os.WriteFile(service+".json", overlay, 0o600))
 
 	return "-overlay=" + service + ".json"
-}
-
-var overlayFlag = regexp.MustCompile(`'-overlay=([^']+)'`)
-
-// inheritedOverlay returns the replacements that make test sets on the oldest Go. A second -overlay flag would drop them.
-func inheritedOverlay(t *testing.T) map[string]string {
-	t.Helper()
-
-	overlay := struct{ Replace map[string]string }{Replace: map[string]string{}}
-
-	if match := overlayFlag.FindStringSubmatch(os.Getenv("GOFLAGS")); match != nil {
-		text, err := os.ReadFile(match[1])
-		require.OK(t, err)
-		require.OK(t, json.Unmarshal(text, &overlay))
-	}
-
-	return overlay.Replace
 }
 
 func runGo(t *testing.T, args ...string) string {

@@ -10,10 +10,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/ast"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/text"
+	"github.com/yuin/goldmark/v2/ast"
+	"github.com/yuin/goldmark/v2/extension"
+	"github.com/yuin/goldmark/v2/parser"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
@@ -28,10 +27,10 @@ type page struct {
 	doc    ast.Node
 }
 
-var gfm = goldmark.New(goldmark.WithExtensions(extension.Table))
+var gfm = parser.New(parser.WithExtensions(extension.TableParser))
 
 func newPage(path string, source []byte) *page {
-	return &page{path, source, gfm.Parser().Parse(text.NewReader(source))}
+	return &page{path, source, gfm.Parse(source)}
 }
 
 // readPages reads all files that match the patterns. Each pattern must match at least one.
@@ -83,15 +82,15 @@ func (p *page) text(n ast.Node) string {
 		switch n := n.(type) {
 		case *ast.Text:
 			if entering {
-				b.Write(n.Value(p.source))
+				b.WriteString(n.Value.Value(p.source))
 
 				if n.SoftLineBreak() || n.HardLineBreak() {
 					b.WriteByte(' ')
 				}
 			}
-		case *ast.String:
+		case *ast.CodeSpan:
 			if entering {
-				b.Write(n.Value)
+				b.WriteString(n.Value.Value(p.source))
 			}
 		}
 
@@ -102,28 +101,7 @@ func (p *page) text(n ast.Node) string {
 }
 
 // at returns a node's position, as path:line.
-func (p *page) at(n ast.Node) string {
-	offset := -1
-
-	_ = ast.Walk(n, func(n ast.Node, _ bool) (ast.WalkStatus, error) {
-		switch n := n.(type) {
-		case *ast.Text:
-			offset = n.Segment.Start
-		case *ast.FencedCodeBlock:
-			if n.Lines().Len() > 0 {
-				offset = n.Lines().At(0).Start
-			}
-		}
-
-		if offset >= 0 {
-			return ast.WalkStop, nil
-		}
-
-		return ast.WalkContinue, nil
-	})
-
-	return fmt.Sprintf("%s:%d", p.path, p.line(max(offset, 0)))
-}
+func (p *page) at(n ast.Node) string { return fmt.Sprintf("%s:%d", p.path, p.line(max(n.Pos(), 0))) }
 
 func (p *page) line(offset int) int { return 1 + bytes.Count(p.source[:offset], []byte("\n")) }
 

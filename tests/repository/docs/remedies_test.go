@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"testing"
 
-	markdown "github.com/yuin/goldmark/ast"
-	extension "github.com/yuin/goldmark/extension/ast"
+	markdown "github.com/yuin/goldmark/v2/ast"
+	extension "github.com/yuin/goldmark/v2/extension/ast"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )

@@ -356,7 +356,7 @@ func TestMiddleware(t *testing.T) {
 
 		go func() { closed <- router.Close() }()
 
-		b.awaitUnsubscribed(t) // the router of Watermill 1.5.1 does not always close the broker
+		b.awaitUnsubscribed(t)
 		close(leave)
 		require.OK(t, require.Await(t, "the router to close", closed))
 		require.Eventually(t, "e1 is finished", func() bool { return isFinished(t, db, "e1") })

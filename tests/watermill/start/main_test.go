@@ -1,6 +1,5 @@
 // Package start_test tests that a service whose settings lose events does not start, on Watermill's real router and clients. The
-// inbox reads their unexported fields, so the stages oldest-go and newest-libraries run this suite on both ends of the supported
-// versions.
+// inbox reads their unexported fields, so the stage newest-libraries also runs this suite on their latest versions.
 package start_test
 
 import (

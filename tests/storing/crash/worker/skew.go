@@ -53,6 +53,7 @@ type Conn interface {
 	driver.ConnBeginTx
 	driver.ConnPrepareContext
 	driver.ExecerContext
+	driver.NamedValueChecker
 	driver.QueryerContext
 	driver.SessionResetter
 }
@@ -73,13 +74,4 @@ func (c skewedConn) ExecContext(ctx context.Context, query string, args []driver
 
 func (c skewedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	return c.Conn.QueryContext(ctx, c.clocks.Replace(query), args)
-}
-
-// CheckNamedValue is optional, because lib/pq has it only since 1.11.
-func (c skewedConn) CheckNamedValue(v *driver.NamedValue) error {
-	if checker, ok := c.Conn.(driver.NamedValueChecker); ok {
-		return checker.CheckNamedValue(v)
-	}
-
-	return driver.ErrSkip
 }

@@ -1,7 +1,7 @@
 // The tests build Vitess from this module. It is in testdata so that no other module, linter or release sees its dependencies.
 module github.com/watermill-inbox/inbox/tests/internal/servers/testdata/vitess
 
-go 1.26.8
+go 1.27.0
 
 require (
 	cel.dev/expr v0.25.1 // indirect
