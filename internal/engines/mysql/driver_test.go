@@ -24,8 +24,8 @@ type (
 	renamedError  struct{ Code uint16 }
 )
 
-func (numberedError) Error() string { return "numbered" }
-func (renamedError) Error() string  { return "renamed" }
+func (*numberedError) Error() string { return "numbered" }
+func (*renamedError) Error() string  { return "renamed" }
 
 func TestNumberReadsOnlyTheKnownField(t *testing.T) {
 	t.Parallel()
