@@ -36,7 +36,7 @@ func Observe(fn func() error, ended func(how Ending, err error)) error {
 func Recover(fn func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = newPanicError("panic", value)
+			err = PanicError(value)
 		}
 	}()
 
@@ -59,5 +59,8 @@ func IfAborted(returned *bool, aborted func(how Ending, err error)) {
 	aborted(Exited, ErrExited)
 }
 
-// HandlerPanic describes the panic of a handler, given the result of recover. Call it from the deferred function.
+// PanicError describes a panic, given the result of recover. Call it from the deferred function.
+func PanicError(value any) error { return newPanicError("panic", value) }
+
+// HandlerPanic is like [PanicError], for the panic of a handler.
 func HandlerPanic(value any) error { return newPanicError("handler panicked", value) }

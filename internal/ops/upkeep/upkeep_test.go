@@ -1,6 +1,9 @@
 package upkeep
 
 import (
+	"context"
+	"runtime/pprof"
+	"strings"
 	"testing"
 	"time"
 )
@@ -37,4 +40,15 @@ func TestRestIsInProportionToWork(t *testing.T) {
 			t.Errorf("after %s at %.1f it rests %s, want %s", test.took, test.share, got, test.want)
 		}
 	}
+}
+
+func TestTheTraceOfAPanicHasNoProfilerLabels(t *testing.T) {
+	t.Parallel()
+
+	pprof.Do(t.Context(), pprof.Labels("tenant", "acme"), func(context.Context) {
+		text := catchPanic(func() error { panic("broken") }).Error()
+		if strings.Contains(text, "acme") || !strings.HasPrefix(text, "panic: broken\n") || !strings.Contains(text, t.Name()) {
+			t.Errorf("got the error %s", text)
+		}
+	})
 }
