@@ -56,8 +56,8 @@ func locate(ctx context.Context, bucket *blob.Bucket, folderKey string) (dir, na
 
 	_, err = bucket.Attributes(ctx, folderKey+absent)
 
-	var missing *fs.PathError
-	if !errors.As(err, &missing) {
+	missing, ok := errors.AsType[*fs.PathError](err)
+	if !ok {
 		return "", "", errors.Join(errors.New("the folder's path is unknown"), err)
 	}
 
@@ -82,8 +82,7 @@ func checkLinks(path string) error {
 
 // checkDeleted is called for an object that was listed, but is not found. It returns nil if the object has been deleted.
 func checkDeleted(notFound error) error {
-	var missing *fs.PathError
-	if errors.As(notFound, &missing) {
+	if missing, ok := errors.AsType[*fs.PathError](notFound); ok {
 		return checkLinks(missing.Path)
 	}
 

@@ -51,7 +51,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := eventsPage{State: inbox.State(r.FormValue("state")), eventList: eventList{Consumer: r.FormValue("consumer")}}
+	p := eventsPage{State: inbox.State(r.FormValue("state")), Consumer: r.FormValue("consumer")}
 	p.States = []stateCount{
 		{State: inbox.StateWaiting, Meaning: "waiting for a retry"},
 		{State: inbox.StateLeased, Meaning: "leased by a worker"},

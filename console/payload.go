@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"strings"
@@ -72,20 +73,11 @@ func preformatted(text string) string {
 func staysSmallIfIndented(payload []byte) bool {
 	const maxSpaces = 1_000_000
 
-	tokens := json.NewDecoder(bytes.NewReader(payload))
-	tokens.UseNumber()
+	tokens := jsontext.NewDecoder(bytes.NewReader(payload), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 
-	for depth, spaces := 0, 0; spaces <= maxSpaces; spaces += 2 * depth {
-		token, err := tokens.Token()
-		if err != nil {
+	for spaces := 0; spaces <= maxSpaces; spaces += 2 * tokens.StackDepth() {
+		if _, err := tokens.ReadToken(); err != nil {
 			return errors.Is(err, io.EOF)
-		}
-
-		switch token {
-		case json.Delim('['), json.Delim('{'):
-			depth++
-		case json.Delim(']'), json.Delim('}'):
-			depth--
 		}
 	}
 

@@ -39,13 +39,11 @@ func limitAction(ctx context.Context) (context.Context, context.CancelFunc) {
 // explainTimeout replaces the error of an action that has reached its time limit, because drivers report only a
 // cancelled statement or a closed connection.
 func explainTimeout(ctx context.Context, err error) error {
-	var refused *refusedEdit
-	if err == nil || errors.As(err, &refused) { // a refused edit has its explanation, and the user's text
+	if err == nil || errors.As(err, new(*refusedEdit)) { // a refused edit has its explanation, and the user's text
 		return err
 	}
 
-	var timeout problem
-	if errors.As(context.Cause(ctx), &timeout) {
+	if timeout, ok := errors.AsType[problem](context.Cause(ctx)); ok {
 		return timeout
 	}
 

@@ -82,8 +82,7 @@ func (c *cashier) charge(msg *message.Message) error {
 
 // whatNext decides what follows an error. It returns err.
 func whatNext(ctx context.Context, err error) error {
-	var answer *statusError
-	if errors.As(err, &answer) {
+	if answer, ok := errors.AsType[*statusError](err); ok {
 		switch {
 		case answer.retryAfter > 0:
 			return inbox.RetryAfter(ctx, answer.retryAfter, err) // this attempt does not count

@@ -119,8 +119,7 @@ func parseEvents(name string, r io.Reader) (*eventFile, error) {
 
 // explain rewrites the most common error of encoding/json, so that it names the JSON field instead of the Go type.
 func explain(err error) error {
-	var mismatch *json.UnmarshalTypeError
-	if errors.As(err, &mismatch) && mismatch.Field != "" {
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
 		return fmt.Errorf("%q must not be a JSON %s", mismatch.Field, mismatch.Value)
 	}
 

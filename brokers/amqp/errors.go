@@ -10,17 +10,16 @@ import (
 // hasCode reports whether the server has refused a request on a channel with this reply code. It checks the error's
 // origin, because the client makes up errors with the same codes when it cannot log in.
 func hasCode(err error, code int) bool {
-	var refusal *amqp.Error
+	refusal, ok := errors.AsType[*amqp.Error](err)
 
-	return errors.As(err, &refusal) && refusal.Server && refusal.Code == code
+	return ok && refusal.Server && refusal.Code == code
 }
 
 // isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with
 // each attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command, so
 // every error of the client counts, except AccessRefused, which stands for a failed login.
 func isNetworkFailure(err error) bool {
-	var failure *amqp.Error
-	if errors.As(err, &failure) {
+	if failure, ok := errors.AsType[*amqp.Error](err); ok {
 		return !failure.Server && failure.Code != amqp.AccessRefused
 	}
 

@@ -74,8 +74,8 @@ var (
 // parseDifference reads the server's refusal of a declaration. It returns false if the refusal lacks the current value,
 // and an empty property if the refusal has another reason.
 func parseDifference(err error) (difference, bool) {
-	var refusal *amqp.Error
-	if !errors.As(err, &refusal) {
+	refusal, ok := errors.AsType[*amqp.Error](err)
+	if !ok {
 		return difference{}, false
 	}
 

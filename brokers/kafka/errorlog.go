@@ -18,9 +18,7 @@ type errorKinds struct{ limit preset.LogLimit }
 
 // due reports whether err should be logged, and if so records that it was.
 func (k *errorKinds) due(err error, now time.Time) bool {
-	var code sarama.KError
-
-	errors.As(err, &code)
+	code, _ := errors.AsType[sarama.KError](err)
 
 	return k.limit.Due(code, now)
 }

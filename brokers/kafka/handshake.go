@@ -32,8 +32,7 @@ func (g *handshakeGuard) Dial(network, addr string) (net.Conn, error) {
 
 	conn, err := g.dial(network, addr)
 	if err != nil {
-		var failure net.Error
-		if errors.As(err, &failure) && failure.Timeout() { // the host has vanished
+		if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() { // the host has vanished
 			g.markSilent(addr)
 		}
 

@@ -71,8 +71,7 @@ func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, at
 // isUnavailable reports whether a request has failed for lack of a leader or a connection. Servers leave a request
 // unanswered until they notice that the leader is gone.
 func isUnavailable(err error) bool {
-	var refusal *nats.APIError
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*nats.APIError](err); ok {
 		return slices.Contains(unavailableCodes, refusal.ErrorCode)
 	}
 

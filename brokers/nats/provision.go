@@ -155,9 +155,9 @@ func (s *Subscriber) withinCap(
 ) (*nats.ConsumerInfo, error) {
 	info, err := send(stream, config)
 
-	var refusal *nats.APIError
+	refusal, ok := errors.AsType[*nats.APIError](err)
 
-	isCapped := errors.As(err, &refusal) && refusal.ErrorCode == codeLimitTooHigh
+	isCapped := ok && refusal.ErrorCode == codeLimitTooHigh
 	if !isCapped || config.MaxAckPending <= s.lowLimit() {
 		return info, err
 	}

@@ -23,7 +23,7 @@ func TestBackoffOfRefusedMessagesGrowsWithTimeUntilASuccess(t *testing.T) {
 		life:       newLifetime(t.Context(), context.Background()),
 		postponing: postponing{since: time.Now().Add(-time.Minute), last: time.Now()},
 	}
-	refused := completion{Completion: queue.Completion{Outcome: queue.Postponed}}
+	refused := completion{Outcome: queue.Postponed}
 
 	if pause := s.backoff(refused); pause < 7*time.Second || pause > 16*time.Second {
 		t.Errorf("the pause after a minute is %s", pause)

@@ -154,8 +154,7 @@ func (s *subscription) isIdle() bool {
 
 // noteRedelivery keeps the subscription from counting as idle for Timing.RedeliveryQuiet, so suspects wait that long.
 func (s *subscription) noteRedelivery() {
-	now := time.Now()
-	s.lastRedelivery.Store(&now)
+	s.lastRedelivery.Store(new(time.Now()))
 }
 
 // awaitDuringQuarantine waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole

@@ -47,9 +47,9 @@ func (s *subscription) republish(d *delivery) {
 func (s *subscription) completePublishing(d *delivery, outcome queue.Outcome, err error) {
 	d.cancel(errCompleted)
 	s.complete(completion{
-		Completion: queue.Completion{Outcome: outcome},
-		delivery:   d,
-		stage:      attempt.Publishing,
-		err:        err,
+		Outcome:  outcome,
+		delivery: d,
+		stage:    attempt.Publishing,
+		err:      err,
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -17,7 +16,7 @@ func TestLagLeavesOutADelay(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		ev := store.Event{Event: identity.Event{Time: time.Now().Add(-10 * time.Second)}}
+		ev := store.Event{Time: time.Now().Add(-10 * time.Second)}
 
 		for want, metadata := range map[time.Duration]message.Metadata{
 			10 * time.Second: {},

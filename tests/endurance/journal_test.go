@@ -12,7 +12,7 @@ import (
 func TestJournalChecksDestinationAndOrder(t *testing.T) {
 	t.Parallel()
 
-	first, second := arrival{output: output{Call: 0}}, arrival{output: output{Call: 1}}
+	first, second := arrival{Call: 0}, arrival{Call: 1}
 
 	for name, test := range map[string]struct {
 		arrivals             []arrival

@@ -290,7 +290,7 @@ func TestDrain(t *testing.T) {
 			src := s.open()
 			running := []*message.Message{}
 
-			for _, key := range strings.Split("abcdefghijklmnop", "") {
+			for key := range strings.SplitSeq("abcdefghijklmnop", "") {
 				s.offer(src, key, key+"1", key+"2")
 				running = append(running, s.expect(key+"1")...)
 			}

@@ -25,7 +25,7 @@ type editRun struct {
 }
 
 func (a *app) edit() *cobra.Command {
-	ed := editRun{app: a, scope: scope{states: []inbox.State{inbox.StateDead}}}
+	ed := editRun{app: a, states: []inbox.State{inbox.StateDead}}
 
 	c := &cobra.Command{
 		Use:   "edit KEY|EVENT-ID",

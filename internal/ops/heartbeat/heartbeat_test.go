@@ -167,7 +167,7 @@ func TestRareFailuresAreNoStall(t *testing.T) {
 	var state ConsumerState
 
 	for i, step := range []struct{ at, want time.Duration }{{time.Hour, 0}, {50 * time.Second, 0}, {0, 50 * time.Second}} {
-		next := ConsumerState{Counts: Counts{Failed: int64(i + 1)}}
+		next := ConsumerState{Failed: int64(i + 1)}
 		next.follow(state, ago(step.at))
 
 		if state = next; state.FailingFor() != step.want {
@@ -211,7 +211,7 @@ func BenchmarkTrackingAnAttempt(b *testing.B) {
 func TestOnlyASuccessEndsTheFirstFailure(t *testing.T) {
 	t.Parallel()
 
-	before := ConsumerState{Counts: Counts{Failed: 1}, FirstFailure: ago(time.Hour), LastFailure: ago(time.Hour)}
+	before := ConsumerState{Failed: 1, FirstFailure: ago(time.Hour), LastFailure: ago(time.Hour)}
 
 	for counts, want := range map[Counts]store.Time{{Failed: 1}: ago(time.Hour), {Failed: 2}: ago(time.Hour), {Failed: 1, Succeeded: 1}: 0} {
 		next := ConsumerState{Counts: counts}

@@ -1,8 +1,10 @@
 package bypass
 
 import (
+	"context"
 	"database/sql"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"sync"
 	"testing"
@@ -141,6 +143,20 @@ func TestNumbersAreReadFromTheStack(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestProfilerLabelsDoNotHideANumber(t *testing.T) {
+	t.Parallel()
+
+	_ = callWithNumber(6, func() error {
+		pprof.Do(t.Context(), pprof.Labels("tenant", "acme"), func(context.Context) {
+			if got := stackMarks.readStack().numbers; !slices.Equal(got, []int{6}) {
+				t.Errorf("got %v", got)
+			}
+		})
+
+		return nil
+	})
 }
 
 func TestFindTellsConcurrentHandlersApart(t *testing.T) {

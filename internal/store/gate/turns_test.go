@@ -126,7 +126,7 @@ func TestTenThousandHandlersKeepTheirOrderAndAreForgotten(t *testing.T) {
 	var q turns
 
 	for i := range 10_000 {
-		q.add(waiter{Terms: Terms{Line: LineName{Handler: strconv.Itoa(i)}}, turn: make(chan struct{}), place: new(Place)})
+		q.add(waiter{Line: LineName{Handler: strconv.Itoa(i)}, turn: make(chan struct{}), place: new(Place)})
 	}
 
 	for i := 0; !q.isEmpty(); i++ {

@@ -43,9 +43,9 @@ var natsPublishers = map[string]connectFunc{
 
 // natsTopic is a subject with a stream, and a publisher.
 type natsTopic struct {
-	name        string
-	publisher   message.Publisher
-	arrived     *natsgo.Subscription
+	name      string
+	publisher message.Publisher
+	arrived   *natsgo.Subscription
 }
 
 func newNATSTopic(t *testing.T, connect connectFunc) *natsTopic {

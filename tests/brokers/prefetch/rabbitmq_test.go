@@ -3,6 +3,7 @@ package prefetch_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"testing"
 	"time"
 
@@ -26,9 +27,7 @@ func rabbitMQQueue(t *testing.T, arguments amqp091.Table) (r *route, config wmam
 	config.Marshaler = inboxamqp.Marshaler{} // because it can read x-death and x-delivery-count
 	config.Queue.Arguments = amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": graves}
 
-	for key, value := range arguments {
-		config.Queue.Arguments[key] = value
-	}
+	maps.Copy(config.Queue.Arguments, arguments)
 
 	conn, err := amqp091.Dial(r.addr)
 	require.OK(t, err)

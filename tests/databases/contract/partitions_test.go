@@ -12,7 +12,7 @@ import (
 )
 
 // period has the events with ordinary keys; see keyRanges.
-var period = store.Partition{Bounded: true, Range: store.Range{Name: "inbox_p_period", From: identity.Key{0x10}, To: identity.Key{0x11}}}
+var period = store.Partition{Bounded: true, Name: "inbox_p_period", From: identity.Key{0x10}, To: identity.Key{0x11}}
 
 var partitions = []contract{
 	{

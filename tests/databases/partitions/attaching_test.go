@@ -118,7 +118,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 			db.Exec(t, fmt.Sprintf(statement, db.Schema))
 
 			ib := db.NewUnmigrated(t, partitioned)
-			kind, name := name[:strings.LastIndex(name, " ")], name[strings.LastIndex(name, " ")+1:]
+			kind, name, _ := strings.CutLast(name, " ")
 			err := ib.Migrate(t.Context())
 			require.ErrorNames(t, err, "WithPartitioning", kind, name)
 			require.Equal(t, "it asks for what was just done", strings.Contains(err.Error(), "call Inbox.Migrate"), false)

@@ -64,7 +64,7 @@ func TestMigrate(t *testing.T) {
 		require.OK(t, err)
 
 		for range 2 {
-			for _, statement := range strings.Split(strings.TrimSpace(ddl), ";\n\n") {
+			for statement := range strings.SplitSeq(strings.TrimSpace(ddl), ";\n\n") {
 				db.Exec(t, statement)
 			}
 		}

@@ -27,6 +27,5 @@ func (w *Wire) Vanish() {
 
 // VanishAfter calls Vanish right after the next transfer that contains a text, which must be in lower case.
 func (w *Wire) VanishAfter(text string) {
-	words := []byte(text)
-	w.lastWords.Store(&words)
+	w.lastWords.Store(new([]byte(text)))
 }

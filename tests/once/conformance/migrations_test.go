@@ -26,7 +26,7 @@ func TestMigrations(t *testing.T) {
 		require.Equal(t, "pending names the ledger", strings.Contains(strings.ReplaceAll(before.Pending, "`", `"`), `"`+db.Schema+`"."inbox"`), true)
 		require.Equal(t, "tables", len(tables(t, db)), 0)
 
-		for _, statement := range strings.Split(strings.TrimSpace(before.Pending), ";\n\n") {
+		for statement := range strings.SplitSeq(strings.TrimSpace(before.Pending), ";\n\n") {
 			db.Exec(t, statement)
 		}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/eventid"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -108,7 +109,7 @@ func TestWebhooksAndTheCloudEventsSDKThroughHTTP(t *testing.T) {
 
 	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/hooks", sub, s.write)
 	require.OK(t, err)
-	serveWebhooks(t, router, sub)
+	running.Run(t, router)
 
 	request := func(body string, headers ...string) *http.Request {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/hooks", strings.NewReader(body))

@@ -34,7 +34,7 @@ type saga struct {
 func newSaga(t *testing.T, db *testdb.DB, patience time.Duration) *saga {
 	t.Helper()
 
-	s := &saga{repository: repository{DB: db.DB, tables: db}, patience: patience}
+	s := &saga{DB: db.DB, tables: db, patience: patience}
 	db.Exec(t, s.sql("CREATE TABLE {orders} (id integer PRIMARY KEY, complete integer NOT NULL)"))
 	db.Exec(t, s.sql("CREATE TABLE {parts} (order_id integer, name varchar(10), done integer NOT NULL, PRIMARY KEY (order_id, name))"))
 

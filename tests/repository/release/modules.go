@@ -29,7 +29,7 @@ func readModules(tree string) (modules []module, err error) {
 		return nil, err
 	}
 
-	for _, name := range strings.Fields(names) {
+	for name := range strings.FieldsSeq(names) {
 		text, err := os.ReadFile(filepath.Join(tree, name))
 		if err != nil {
 			return nil, err

@@ -65,7 +65,7 @@ func inTurn(steps ...func() error) error {
 func judge(t *testing.T, db *testdb.DB, h func(context.Context, repository, message.Publisher) error, opts ...inbox.Option) string {
 	t.Helper()
 
-	r := &strictRecorder{recorder: recorder{TB: t}}
+	r := &strictRecorder{TB: t}
 	env := inboxtest.NewWith(t, db.DB, db.Engine.Dialect, append(opts, inbox.WithTable(db.Inbox()), inbox.WithLogger(inboxtest.StrictLogger(r)))...)
 	repo := repository{env.Inbox.DB(), db.Table("charges"), db.Bind(`INSERT INTO ` + db.Table("charges") + ` (order_id) VALUES ($1)`)}
 	env.Exec(t, `CREATE TABLE `+repo.charges+` (order_id text)`)
