@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270105175307-1698d4e2c830
+	github.com/watermill-inbox/inbox v0.0.0-20270108094952-6c29ed5dd43f
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.64.0
 )
