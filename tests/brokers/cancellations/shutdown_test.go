@@ -13,7 +13,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -118,24 +117,4 @@ func fillRedisStream(t *testing.T, s *service) (subscribe func() message.Subscri
 
 		return sub
 	}
-}
-
-func TestASubscriberThatCanSkipMessagesAtARestartPromisesNoRedelivery(t *testing.T) {
-	t.Parallel()
-
-	brokers, oldest := []string{servers.Addr(t, "kafka")}, wmkafka.DefaultSaramaSubscriberConfig()
-	oldest.Consumer.Offsets.Initial = sarama.OffsetOldest
-
-	for name, config := range map[string]wmkafka.SubscriberConfig{
-		"Kafka without a group":        {Brokers: brokers, OverwriteSaramaConfig: oldest},
-		"Kafka from the newest offset": {Brokers: brokers, ConsumerGroup: "reminders"},
-	} {
-		sub, err := wmkafka.NewSubscriber(config, nil)
-		running.CloseLater(t, sub, err)
-		require.Equal(t, name, inspect.Redelivers(sub), false)
-	}
-
-	sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{Client: redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")})}, nil)
-	running.CloseLater(t, sub, err)
-	require.Equal(t, "Redis without a group", inspect.Redelivers(sub), false)
 }

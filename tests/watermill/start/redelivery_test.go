@@ -1,61 +1,246 @@
 package start_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 
+	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
+	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/jetstream"
 	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
+	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
 )
 
-// tests/brokers/cancellations shows for each subscriber that such a redelivery comes.
-func TestTheRedeliveriesOfWatermillNATS(t *testing.T) {
+// same stands for the answers about the bare subscriber.
+const same = "the same"
+
+// subscriberKinds has what the inbox concludes from each kind of subscriber, in the words of conclusions.
+// tests/brokers/cancellations and tests/brokers/forgetting show on real brokers that the conclusions are true.
+var subscriberKinds = map[string]struct {
+	server                       string
+	connect                      connectFunc
+	bare, wrapped, withoutPlugin string
+}{
+	"unknown":        {"", func(*testing.T) message.Subscriber { return running.NewBroker() }, "", same, ""},
+	"GoChannel":      {"", goChannel, "only-copy nack-loses no-broker in-process", same, same},
+	"FanOut":         {"", fanOut, "only-copy nack-loses tolerates no-broker", "only-copy nack-loses tolerates", same},
+	"watermill-http": {"", webhooks, "tolerates no-broker", "tolerates", "no-broker"},
+
+	"watermill-sql":              {"", onSQL(wmsql.DefaultPostgreSQLSchema{}, wmsql.DefaultPostgreSQLOffsetsAdapter{}), "redelivers", "", ""},
+	"watermill-sql with batches": {"", onSQL(wmsql.PostgreSQLQueueSchema{}, wmsql.PostgreSQLQueueOffsetsAdapter{}), "", same, ""},
+
+	"RabbitMQ":        {"rabbitmq", onRabbitMQ(func(*amqp.Config) {}), "redelivers", "", ""},
+	"NoRequeueOnNack": {"rabbitmq", onRabbitMQ(func(c *amqp.Config) { c.Consume.NoRequeueOnNack = true }), "only-copy nack-loses tolerates", same, ""},
+	"Exclusive":       {"rabbitmq", onRabbitMQ(func(c *amqp.Config) { c.Queue.Exclusive = true }), "only-copy tolerates", same, ""},
+	"AutoDelete":      {"rabbitmq", onRabbitMQ(func(c *amqp.Config) { c.Queue.AutoDelete = true }), "tolerates", same, ""},
+
+	"a Kafka group from the oldest offset":  {"", onKafka("billing", sarama.OffsetOldest), "redelivers", "", ""},
+	"a Kafka group from the newest offset":  {"", onKafka("billing", sarama.OffsetNewest), "", same, ""},
+	"no Kafka group from the oldest offset": {"", onKafka("", sarama.OffsetOldest), "", same, ""},
+	"no Kafka group from the newest offset": {"", onKafka("", sarama.OffsetNewest), "tolerates", same, ""},
+
+	"a Redis group":                        {"", onRedis("billing", ""), "redelivers", "", ""},
+	"no Redis group":                       {"", onRedis("", ""), "only-copy tolerates", same, ""},
+	"no Redis group from the oldest entry": {"", onRedis("", "0"), "", same, ""},
+
+	"core NATS":             {"nats", onNATS(nats.JetStreamConfig{Disabled: true}), "only-copy nack-loses tolerates", same, ""},
+	"without ManualAck":     {"nats", onNATS(nats.JetStreamConfig{}), "", same, ""},
+	"JetStream":             {"nats", onJetStream(), "redelivers", "", ""},
+	"AckAll":                {"nats", onJetStream(natsgo.AckAll()), "", same, ""},
+	"AckNone":               {"nats", onJetStream(natsgo.AckNone()), "tolerates", same, ""},
+	"OrderedConsumer":       {"nats", onJetStream(natsgo.OrderedConsumer()), "", same, ""},
+	"DeliverNew":            {"nats", onJetStream(natsgo.DeliverNew()), "tolerates", same, ""},
+	"DeliverLast":           {"nats", onJetStream(natsgo.DeliverLast()), "tolerates", same, ""},
+	"MaxDeliver":            {"nats", onJetStream(natsgo.MaxDeliver(5)), "limit-likely limit-set", same, ""},
+	"Bind":                  {"nats", onJetStream(natsgo.Bind("orders", "billing")), "redelivers limit-likely", "limit-likely", ""},
+	"Bind and DeliverNew":   {"nats", onJetStream(natsgo.Bind("orders", "billing"), natsgo.DeliverNew()), "limit-likely", same, ""},
+	"a wrapped option":      {"nats", onJetStream(wrappedOption{natsgo.AckNone()}), "", same, ""},
+	"the package jetstream": {"nats", onExistingConsumer, "limit-likely", same, ""},
+}
+
+func TestWhetherAMessageComesAgain(t *testing.T) {
 	t.Parallel()
 
-	if !servers.Included(t, "nats") {
-		return
-	}
+	type traced struct{ message.Subscriber }
 
-	redelivers := func(options ...natsgo.SubOpt) bool {
-		return inspect.Redelivers(natsSubscriber(t, nats.JetStreamConfig{SubscribeOptions: options}))
-	}
+	for name, kind := range subscriberKinds {
+		if kind.server != "" && !servers.Included(t, kind.server) {
+			continue
+		}
 
-	require.Equal(t, "ManualAck", redelivers(natsgo.ManualAck()), true)
-	require.Equal(t, "the default", redelivers(), false)
-	require.Equal(t, "core NATS", inspect.Redelivers(natsSubscriber(t, nats.JetStreamConfig{Disabled: true})), false)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 
-	for name, option := range map[string]natsgo.SubOpt{
-		"AckAll": natsgo.AckAll(), "AckNone": natsgo.AckNone(), "OrderedConsumer": natsgo.OrderedConsumer(),
-		"MaxDeliver": natsgo.MaxDeliver(5), "DeliverNew": natsgo.DeliverNew(), "a wrapped option": wrappedOption{natsgo.AckNone()},
-	} {
-		require.Equal(t, name, redelivers(natsgo.ManualAck(), option), false)
+			sub := kind.connect(t)
+			orBare := strings.NewReplacer(same, kind.bare).Replace
+
+			require.Equal(t, "bare", conclusions(deliveredBy(t, sub, true)), kind.bare)
+			require.Equal(t, "wrapped", conclusions(deliveredBy(t, &traced{sub}, true)), orBare(kind.wrapped))
+			require.Equal(t, "beside a second client", conclusions(deliveredBy(t, &withFallback{sub, sub}, true)), "")
+			require.Equal(t, "without the plugin", conclusions(deliveredBy(t, sub, false)), orBare(kind.withoutPlugin))
+		})
 	}
 }
 
-func TestTheRedeliveriesOfWatermillAMQP(t *testing.T) {
-	t.Parallel()
+// conclusions lists what the inbox knows about the message with this context.
+func conclusions(ctx context.Context) string {
+	var words []string
 
-	if !servers.Included(t, "rabbitmq") {
-		return
+	add := func(word string, holds bool) {
+		if holds {
+			words = append(words, word)
+		}
 	}
 
-	for name, change := range map[string]func(*amqp.Config){
-		"the default":     func(*amqp.Config) {},
-		"NoRequeueOnNack": func(c *amqp.Config) { c.Consume.NoRequeueOnNack = true },
-		"AutoDelete":      func(c *amqp.Config) { c.Queue.AutoDelete = true },
-		"Exclusive":       func(c *amqp.Config) { c.Queue.Exclusive = true },
-	} {
+	sub, forgets := msgstate.SubscriberOf(ctx), msgstate.ForgettingOf(ctx)
+
+	add("redelivers", sub.Redelivers)
+	add("only-copy", msgstate.IsOnlyCopy(ctx))
+	add("nack-loses", msgstate.NackMayLose(ctx))
+	add("tolerates", forgets != msgstate.Never && forgets != msgstate.InProcess)
+	add("no-broker", !msgstate.HasBroker(ctx))
+	add("in-process", forgets == msgstate.InProcess)
+	add("limit-likely", sub.MayLimitDeliveries)
+	add("limit-set", sub.LimitsDeliveries)
+
+	return strings.Join(words, " ")
+}
+
+// namedBroker delivers messages under another subscriber's name.
+type namedBroker struct {
+	running.Broker
+
+	name string
+}
+
+func (b namedBroker) String() string { return b.name }
+
+// deliveredBy returns the context that a router's handler would get from sub.
+func deliveredBy(t *testing.T, sub message.Subscriber, hasPlugin bool) (ctx context.Context) {
+	t.Helper()
+
+	router, broker, msg := running.NewRouter(t), namedBroker{running.NewBroker(), publish.NameOf(sub)}, message.NewMessage("e1", nil)
+	if hasPlugin {
+		msgstate.MarkReceived(msgstate.WithSubscriber(t.Context(), msgstate.Subscriber{
+			Redelivers:         inspect.Redelivers(sub),
+			LimitsDeliveries:   inspect.LimitsDeliveries(sub),
+			MayLimitDeliveries: inspect.LimitsDeliveries(sub) || inspect.BindsConsumer(sub),
+			Forgets:            inspect.Forgets(sub),
+		}), msg)
+	}
+
+	router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
+		ctx = msg.Context()
+
+		return nil
+	})
+	running.Run(t, router)
+	broker.Deliver(t, msg)
+
+	return ctx
+}
+
+type connectFunc func(t *testing.T) message.Subscriber
+
+func goChannel(t *testing.T) message.Subscriber { return running.NewPubSub(t) }
+
+func fanOut(t *testing.T) message.Subscriber {
+	sub, err := gochannel.NewFanOut(running.NewPubSub(t), watermill.NopLogger{})
+	require.OK(t, err)
+
+	return sub
+}
+
+func webhooks(t *testing.T) message.Subscriber {
+	sub, err := wmhttp.NewSubscriber("127.0.0.1:0", wmhttp.SubscriberConfig{}, watermill.NopLogger{})
+	running.CloseLater(t, sub, err)
+
+	return sub
+}
+
+func onSQL(schema wmsql.SchemaAdapter, offsets wmsql.OffsetsAdapter) connectFunc {
+	return func(t *testing.T) message.Subscriber {
+		pool := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.SQLite).DB)
+
+		sub, err := wmsql.NewSubscriber(pool, wmsql.SubscriberConfig{SchemaAdapter: schema, OffsetsAdapter: offsets}, nil)
+		running.CloseLater(t, sub, err)
+
+		return sub
+	}
+}
+
+func onRabbitMQ(change func(*amqp.Config)) connectFunc {
+	return func(t *testing.T) message.Subscriber {
 		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 		change(&config)
 
 		sub, err := amqp.NewSubscriber(config, watermill.NopLogger{})
 		running.CloseLater(t, sub, err)
-		require.Equal(t, name, inspect.Redelivers(sub), name == "the default")
+
+		return sub
 	}
+}
+
+// onKafka needs no server, because the subscriber connects only in Subscribe.
+func onKafka(group string, initial int64) connectFunc {
+	return func(t *testing.T) message.Subscriber {
+		client := kafka.DefaultSaramaSubscriberConfig()
+		client.Consumer.Offsets.Initial = initial
+
+		sub, err := kafka.NewSubscriber(kafka.SubscriberConfig{Brokers: []string{"unused"}, ConsumerGroup: group, OverwriteSaramaConfig: client}, nil)
+		running.CloseLater(t, sub, err)
+
+		return sub
+	}
+}
+
+// onRedis needs no server either.
+func onRedis(group, oldestID string) connectFunc {
+	return func(t *testing.T) message.Subscriber {
+		client := redis.NewClient(&redis.Options{Addr: "unused"})
+
+		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{Client: client, ConsumerGroup: group, FanOutOldestId: oldestID}, nil)
+		running.CloseLater(t, sub, err)
+
+		return sub
+	}
+}
+
+func onNATS(config nats.JetStreamConfig) connectFunc {
+	return func(t *testing.T) message.Subscriber { return natsSubscriber(t, config) }
+}
+
+func onJetStream(options ...natsgo.SubOpt) connectFunc {
+	return onNATS(nats.JetStreamConfig{SubscribeOptions: append(options, natsgo.ManualAck())})
+}
+
+func onExistingConsumer(t *testing.T) message.Subscriber {
+	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	sub, err := jetstream.NewSubscriber(jetstream.SubscriberConfig{
+		Conn: conn, ResourceInitializer: jetstream.ExistingConsumer(nil, "billing"), Logger: watermill.NopLogger{},
+	})
+	require.OK(t, err)
+
+	return sub
 }
