@@ -106,7 +106,7 @@ func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error)
 	}
 
 	patience := d.arrived.Context()
-	if s.forgets { // no redelivery would follow
+	if s.forgets() { // no redelivery would follow
 		patience = context.WithoutCancel(patience)
 	}
 

@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
-// Some subscribers keep no copy of a message, at least in a shutdown; see [msgstate.Forgetting]. The end of such a
+// Some subscribers keep no copy of a message, at least in a shutdown; see [msgstate.IsOnlyCopy]. The end of such a
 // message's context is no reason to give it up:
 //
 //   - It waits for the database until its handler is stopped, see [PatienceOf].
@@ -48,7 +48,7 @@ func (c *Call) OutlastsShutdown() bool { return c.isOnlyCopy && isPatient(c.Cont
 func (p *Processor) beginOwnGrace(c *Call) {
 	// In a bubble of testing/synctest, the clock stands still during Router.Close, whose mutexes block other goroutines.
 	// A handler that waits for the end of its context would wait for ever.
-	if msgstate.ForgettingOf(c.Context) == msgstate.InProcess && timing.IsFake() {
+	if msgstate.SubscriberOf(c.Context).IsGoChannel && timing.IsFake() {
 		return
 	}
 

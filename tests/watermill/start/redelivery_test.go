@@ -110,16 +110,16 @@ func conclusions(ctx context.Context) string {
 		}
 	}
 
-	sub, forgets := msgstate.SubscriberOf(ctx), msgstate.ForgettingOf(ctx)
+	sub := msgstate.SubscriberOf(ctx)
 
-	add("redelivers", sub.Redelivers)
+	add("redelivers", sub.AfterCancellation == msgstate.Yes)
 	add("only-copy", msgstate.IsOnlyCopy(ctx))
 	add("nack-loses", msgstate.NackMayLose(ctx))
-	add("tolerates", forgets != msgstate.Never && forgets != msgstate.InProcess)
-	add("no-broker", !msgstate.HasBroker(ctx))
-	add("in-process", forgets == msgstate.InProcess)
-	add("limit-likely", sub.MayLimitDeliveries)
-	add("limit-set", sub.LimitsDeliveries)
+	add("tolerates", sub.AfterRestart >= msgstate.Doubtful && !sub.IsGoChannel)
+	add("no-broker", sub.HasNoBroker)
+	add("in-process", sub.IsGoChannel)
+	add("limit-likely", sub.Limit >= msgstate.LikelyLimit)
+	add("limit-set", sub.Limit == msgstate.KnownLimit)
 
 	return strings.Join(words, " ")
 }
@@ -139,12 +139,7 @@ func deliveredBy(t *testing.T, sub message.Subscriber, hasPlugin bool) (ctx cont
 
 	router, broker, msg := running.NewRouter(t), namedBroker{running.NewBroker(), publish.NameOf(sub)}, message.NewMessage("e1", nil)
 	if hasPlugin {
-		msgstate.MarkReceived(msgstate.WithSubscriber(t.Context(), msgstate.Subscriber{
-			Redelivers:         inspect.Redelivers(sub),
-			LimitsDeliveries:   inspect.LimitsDeliveries(sub),
-			MayLimitDeliveries: inspect.LimitsDeliveries(sub) || inspect.BindsConsumer(sub),
-			Forgets:            inspect.Forgets(sub),
-		}), msg)
+		msgstate.MarkReceived(msgstate.WithSubscriber(t.Context(), inspect.Subscriber(sub)), msg)
 	}
 
 	router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
