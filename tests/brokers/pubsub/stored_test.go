@@ -2,6 +2,7 @@ package pubsub_test
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -57,7 +58,7 @@ func startStored(t *testing.T, engine testdb.Engine, opts ...inbox.SubscriberOpt
 		opts := opts
 		if consumer == "" {
 			consumer = watermill.NewUUID()
-			opts = append(opts[:len(opts):len(opts)], inbox.WithIngest(1)) // because each subscription receives all messages
+			opts = append(slices.Clip(opts), inbox.WithIngest(1)) // because each subscription receives all messages
 		}
 
 		s, err := ib.Subscriber(consumer, sub, opts...)

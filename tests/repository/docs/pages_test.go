@@ -27,7 +27,7 @@ type page struct {
 	doc    ast.Node
 }
 
-var gfm = parser.New(parser.WithExtensions(extension.TableParser))
+var gfm = parser.New(parser.WithExtensions(extension.NewTableParser()))
 
 func newPage(path string, source []byte) *page {
 	return &page{path, source, gfm.Parse(source)}
