@@ -18,17 +18,18 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// withoutLocks makes the server answer GET_LOCK as some versions of Galera do. It keeps the length of the packet.
+// withoutLocks makes the server answer GET_LOCK with an error, as a cluster does. It keeps the length of the packet.
 type withoutLocks struct {
 	net.Conn
 
+	number   int
 	refusals *atomic.Int32
 }
 
 func (c withoutLocks) Write(packet []byte) (int, error) {
 	if at := bytes.Index(packet, []byte("DO GET_LOCK(")); at >= 0 {
 		c.refusals.Add(1)
-		packet = fmt.Appendf(bytes.Clone(packet[:at]), "%-*s", len(packet)-at, "SIGNAL SQLSTATE'42000'SET MYSQL_ERRNO=1235")
+		packet = fmt.Appendf(bytes.Clone(packet[:at]), "%-*s", len(packet)-at, fmt.Sprint("SIGNAL SQLSTATE'42000'SET MYSQL_ERRNO=", c.number))
 	}
 
 	return c.Conn.Write(packet)
@@ -37,6 +38,15 @@ func (c withoutLocks) Write(packet []byte) (int, error) {
 func TestAnImplicitCommitIsUndoneOnAServerWithoutLocks(t *testing.T) {
 	t.Parallel()
 
+	for cluster, number := range map[string]int{"Galera": 1235, "Percona XtraDB Cluster": 1105} {
+		t.Run(cluster, func(t *testing.T) {
+			t.Parallel()
+			rebuildWithoutLocks(t, number)
+		})
+	}
+}
+
+func rebuildWithoutLocks(t *testing.T, errorNumber int) {
 	var refusals atomic.Int32
 
 	db, errLater := testdb.OpenWithEffects(t, testdb.MySQL), errors.New("a later step has failed")
@@ -47,7 +57,7 @@ func TestAnImplicitCommitIsUndoneOnAServerWithoutLocks(t *testing.T) {
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 
-		return withoutLocks{conn, &refusals}, err
+		return withoutLocks{conn, errorNumber, &refusals}, err
 	}
 
 	connector, err := mysql.NewConnector(config)
