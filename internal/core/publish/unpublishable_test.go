@@ -15,6 +15,13 @@ func TestMarkRefusal(t *testing.T) {
 		"nats: message size exceeds maximum allowed":                                                             true,
 		"nats: message could not decode headers":                                                                 true,
 		"PRECONDITION_FAILED - message size 16777217 is larger than configured max size 16777216":                true,
+		"InvalidParameter: Invalid parameter: Message too long":                                                  true,
+		"InvalidParameter: Invalid parameter: TopicArn":                                                          false,
+		"item size exceeds bundle byte limit":                                                                    true,
+		"rpc error: code = InvalidArgument desc = One or more messages in the publish request is empty":          true,
+		"rpc error: code = InvalidArgument desc = Invalid resource name given (name=projects/p/topics/a)":        false,
+		"rpc error: code = Unavailable desc = the message service is away":                                       false,
+		"metadata _watermill_message_uuid is reserved by watermill for message UUID":                             true,
 		"kafka: client has run out of available brokers to talk to":                                              false,
 		"kafka: error decoding packet: message of length 352518912 too large or too small":                       false, // TLS mismatch
 		"kafka server: Messages are rejected since there are fewer in-sync replicas than required":               false,
