@@ -143,6 +143,53 @@ func TestOneAtATimeHandlesTheDeliveredMessagesInAShutdown(t *testing.T) {
 	})
 }
 
+func TestOneAtATimeReadsNoBacklogFromABroker(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		queue := make(chan *message.Message, 10)
+		for range cap(queue) {
+			queue <- message.NewMessage("e1", nil)
+		}
+
+		close(queue)
+
+		sub, err := inbox.OneAtATime(queued{messages: queue})
+		check(err)
+
+		messages, err := sub.Subscribe(ctx, "orders")
+		check(err)
+
+		first := <-messages
+
+		synctest.Wait()
+
+		if len(queue) != 8 {
+			t.Errorf("%d messages are unread, want all but the running message and the next", len(queue))
+		}
+
+		first.Ack()
+
+		for msg := range messages {
+			msg.Ack()
+		}
+	})
+}
+
+// queued is a subscriber whose channel the test has filled.
+type queued struct {
+	prefetching
+
+	messages chan *message.Message
+}
+
+func (q queued) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	return q.messages, nil
+}
+
 // Router.Close waits only for the calls that were running when it began, and for the subscription's end.
 func TestOneAtATimeEndsItsSubscriptionAfterTheLastAnswer(t *testing.T) {
 	t.Parallel()
