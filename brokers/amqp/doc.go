@@ -42,7 +42,8 @@
 // contexts of its messages are cancelled, later acks have no effect, and the server redelivers the unacked messages.
 //
 // A nacked message is requeued after 100 ms, which counts towards the queue's delivery limit. With NoRequeueOnNack it
-// is dead-lettered at once. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
+// is dead-lettered at once. If the queue's arguments name no dead-letter exchange, a message that the inbox has refused
+// stays in this process instead. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
 // requeues a message behind all other messages.
 //
 // A nacked message with an ordering key is retried in this process instead, so that it stays first when another

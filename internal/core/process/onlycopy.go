@@ -24,6 +24,11 @@ func PatienceOf(ctx context.Context) context.Context {
 		return ctx
 	}
 
+	return untilStopped(ctx)
+}
+
+// untilStopped returns a context with the values of a message's context, which ends only with its subscription.
+func untilStopped(ctx context.Context) context.Context {
 	return Values{Context: msgstate.SubscriptionOf(ctx), Of: context.WithoutCancel(ctx)}
 }
 

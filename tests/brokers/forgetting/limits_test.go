@@ -1,0 +1,166 @@
+package forgetting_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const (
+	ackWait = 400 * time.Millisecond
+	// overtime outlasts three deliveries.
+	overtime = 2500 * time.Millisecond
+)
+
+// newLimitedService reads a durable consumer whose MaxDeliver no setting of the subscriber reveals.
+func newLimitedService(t *testing.T, maxDeliver int, opts ...inbox.Option) *service {
+	t.Helper()
+
+	stream := "orders_" + watermill.NewULID()
+	provision(t, stream, &natsgo.ConsumerConfig{
+		Durable: "billing", DeliverSubject: stream + "_in", AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait, MaxDeliver: maxDeliver,
+	})
+
+	db := testdb.OpenWithEffects(t, testdb.Default())
+	db.SetDuration(t, "Grace", 100*time.Millisecond)
+	db.SetDuration(t, "Overtime", overtime)
+
+	durable := nats.JetStreamConfig{DurablePrefix: "billing", SubscribeOptions: []natsgo.SubOpt{natsgo.ManualAck()}}
+	s := newService(t, db, onNATS(durable, ackWait), opts...)
+	s.topic = stream
+
+	return s
+}
+
+func TestATransientFailureWithARefusedRecordSurvivesALimitOnTheServer(t *testing.T) {
+	t.Parallel()
+
+	var calls atomic.Int32
+
+	s := newLimitedService(t, 3)
+	s.start(t, func(msg *message.Message) error {
+		if calls.Add(1) > 1 {
+			return s.Write(msg.Context(), msg.UUID)
+		}
+
+		_ = s.Write(context.Background(), "failure")
+
+		return errBusy
+	})
+	s.publish(t, "e1")
+
+	s.AwaitEffects(t, "e1")
+}
+
+func TestAHungCallSurvivesALimitOnTheServer(t *testing.T) {
+	t.Parallel()
+
+	returnError := func(msg *message.Message) error { return msg.Context().Err() }
+
+	for name, c := range map[string]struct {
+		opts   []inbox.Option
+		inside message.HandlerMiddleware
+		giveUp message.NoPublishHandlerFunc
+	}{
+		"and returns its cancellation": {giveUp: returnError},
+		"and only logs it":             {giveUp: func(*message.Message) error { return nil }},
+		"and nacks":                    {giveUp: func(msg *message.Message) error { msg.Nack(); return nil }},
+		"until WithTxTimeout":          {giveUp: returnError, opts: []inbox.Option{inbox.WithTxTimeout(overtime - ackWait)}},
+		"until a Timeout":              {giveUp: returnError, inside: middleware.Timeout(overtime - ackWait)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			var calls atomic.Int32
+
+			s := newLimitedService(t, 3, c.opts...)
+			h := func(msg *message.Message) ([]*message.Message, error) {
+				if calls.Add(1) > 1 {
+					return nil, s.Write(msg.Context(), msg.UUID)
+				}
+
+				<-msg.Context().Done()
+
+				return nil, c.giveUp(msg)
+			}
+
+			if c.inside != nil {
+				h = c.inside(h)
+			}
+
+			s.start(t, func(msg *message.Message) error { _, err := h(msg); return err })
+			s.publish(t, "e1")
+
+			s.AwaitEffects(t, "e1")
+			require.Equal(t, "calls", calls.Load(), 2)
+		})
+	}
+}
+
+func TestASlowHandlerWithAResultOfItsOwnIsCalledOnce(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		takes  time.Duration
+		result error
+	}{
+		"an error in its overtime":   {overtime / 2, errBusy},
+		"an error after it":          {2 * overtime, errBusy},
+		"ErrSkip when it ends":       {overtime + ackWait + 200*time.Millisecond, inbox.ErrSkip},
+		"ErrSkip long after its end": {2 * overtime, inbox.ErrSkip},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			var calls atomic.Int32
+
+			s, answered := newLimitedService(t, 1), make(chan struct{}, 1)
+			s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					defer close(answered)
+
+					return h(msg)
+				}
+			})
+			s.start(t, func(*message.Message) error {
+				calls.Add(1)
+				<-time.After(c.takes) // a call that ignores its context
+
+				return c.result
+			})
+			s.publish(t, "e1")
+
+			require.Await(t, "the end of the delivery", answered)
+			require.Equal(t, "calls", calls.Load(), 1)
+		})
+	}
+}
+
+func TestAnEventThatAlwaysHangsReachesThePoisonQueue(t *testing.T) {
+	t.Parallel()
+
+	const unlimited = -1
+
+	s := newLimitedService(t, unlimited, inbox.WithTxTimeout(2*ackWait))
+	poisoned := s.addPoisonQueue(t)
+	s.start(t, func(msg *message.Message) error {
+		<-msg.Context().Done()
+
+		return errors.Join(errBusy, msg.Context().Err())
+	})
+	s.publish(t, "e1")
+
+	require.Eventually(t, "the poison copy", func() bool { return len(poisoned()) > 0 })
+}
