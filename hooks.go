@@ -32,8 +32,9 @@ type Hooks struct {
 	// Retried is called before the inbox repeats a transaction within one attempt, with the error that ended it. That
 	// happens up to 10 times after a deadlock, a serialization failure or a "busy" error. It also happens when a
 	// correct handler needs savepoints, another isolation level, a second connection or more time, mostly after a
-	// start. Retried is not called when a handler runs again after an outage, a failed batch or a failed attempt. For
-	// all causes, see https://github.com/watermill-inbox/inbox/blob/main/docs/how-it-works.md#why-a-handler-runs-again
+	// start, and after a hung call on JetStream. Retried is not called when a handler runs again after an outage, a
+	// failed batch or a failed attempt. For all causes, see
+	// https://github.com/watermill-inbox/inbox/blob/main/docs/how-it-works.md#why-a-handler-runs-again
 	Retried func(ctx context.Context, ev Event, err error)
 	// Dead is called when a message has become a dead letter, with the error of its last attempt. See
 	// [WithMaxAttempts]. It is not called for a collision letter.
