@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -175,6 +177,25 @@ func TestOneAtATimeReadsNoBacklogFromABroker(t *testing.T) {
 
 		for msg := range messages {
 			msg.Ack()
+		}
+	})
+}
+
+func TestAGoChannelsBacklogDelaysAStopForALimitedTime(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		orders, router := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil), newSerialRouter()
+		check(orders.Publish("orders", prefetch(strings.Split(strings.Repeat("e", 1000), "")...).messages...))
+
+		router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+			time.Sleep(time.Second)
+
+			return nil
+		})
+
+		if took := runFor(t, router, time.Second/2); took < 30*time.Second || took > 33*time.Second {
+			t.Errorf("the shutdown has taken %v", took)
 		}
 	})
 }
