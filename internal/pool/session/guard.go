@@ -34,13 +34,17 @@ func (s *Session) admitByGuard(command sqltext.Command) error {
 	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, mayEndTx))
 }
 
-// noteFailedStatement finds out whether the transaction has outlived a statement's error. If not, the session fails, so
-// that nothing counts which the handler does about that error. The next statement and Check return the reason.
-func (s *Session) noteFailedStatement(err error) {
-	switch {
-	case s.tx.Guard != nil: // the server may have rolled back
-		_ = s.failAndRollBack(s.tx.Guard.Engage(s.ctx))
-	case s.tx.IsClosed():
+// noteFailedStatement engages the guard, because the server may have rolled back.
+func (s *Session) noteFailedStatement() {
+	if s.tx.Guard != nil {
+		_ = s.failAndRollBack(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
+	}
+}
+
+// failIfClosed fails the session if a statement has found the connection gone, so that nothing counts which the handler
+// does about that error.
+func (s *Session) failIfClosed(err error) {
+	if s.tx.IsClosed() {
 		s.failForRetry(err)
 	}
 }

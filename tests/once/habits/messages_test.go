@@ -206,8 +206,8 @@ func TestWhichMessagesWithoutTheContextStayRefused(t *testing.T) {
 		s := newService(t, db, fixture.Consumer("billing"))
 		err := s.Handle("e1", func(context.Context) error { return s.events.Publish("later", message.NewMessage("e1", nil)) })
 
-		require.ErrorNames(t, err, "the message at", "messages_test.go:", "if it belongs to the event, pass msg.Context()", "inbox.WithAutoJoin",
-			"if it must show at once or survive a failure", "inbox.WithoutTx", `WithoutWarnings("publish-without-context")`)
+		require.ErrorNames(t, err, "the copy of the handled event at", "messages_test.go:", "give it a new id", "pass msg.Context()",
+			`WithoutWarnings("publish-without-context")`)
 		require.Equal(t, "messages", s.sent.list(), nil)
 	})
 
