@@ -10,6 +10,7 @@ require (
 	github.com/oklog/ulid v1.3.1
 	github.com/sony/gobreaker v1.0.0
 	golang.org/x/sync v0.25.0
+	golang.org/x/sys v0.51.0
 )
 
 require (

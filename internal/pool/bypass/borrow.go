@@ -122,7 +122,7 @@ func extendSeries(series int, found bool) int {
 // handler is using a second connection, which it will give back.
 func (h *Handler) countConnections() (kept int, anyComing bool) {
 	for other := range running.all() {
-		if other.DB.Pool.DB != h.DB.Pool.DB {
+		if !other.DB.Gate.Is(h.DB.Gate) {
 			continue
 		}
 

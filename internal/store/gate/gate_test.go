@@ -155,7 +155,7 @@ func TestGateHasRoom(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		state     *state
-		heldSince time.Time
+		isOld     bool // the newest place is older than Timing.Reserve
 		inUse     int
 		contended bool
 		want      bool
@@ -166,17 +166,28 @@ func TestGateHasRoom(t *testing.T) {
 		"not while the last connection is borrowed": {state: &state{admitted: 1}, inUse: 5},
 		"always for one handler":                    {state: &state{}, inUse: 4, want: true},
 		"in a saturated pool":                       {state: &state{admitted: 1}, inUse: 5, contended: true, want: true},
-		"after a long wait for other users":         {state: &state{admitted: 1}, heldSince: longAgo, inUse: 4, want: true},
-		"never for the whole pool":                  {state: &state{admitted: 4}, heldSince: longAgo, inUse: 5, contended: true},
+		"beside old handlers":                       {state: &state{admitted: 1}, isOld: true, inUse: 4, want: true},
+		"for up to half of a saturated source":      {state: &state{admitted: 1, source: fullSource{}}, inUse: 5, contended: true, want: true},
+		"not for more of a source":                  {state: &state{admitted: 2, source: fullSource{}}, inUse: 5, contended: true},
+		"never for the whole pool":                  {state: &state{admitted: 4}, isOld: true, inUse: 5, contended: true},
 		"not above a temporary limit":               {state: &state{admitted: 2, limit: 2, limitUntil: soon}, inUse: 2},
 		"after the end of that limit":               {state: &state{admitted: 2, limit: 2, limitUntil: longAgo}, inUse: 2, want: true},
 	} {
-		l := &line{waiters: make([]waiter, 1), heldSince: c.heldSince}
+		newest := &Place{since: time.Now()}
+		if c.isOld {
+			newest.since = longAgo
+		}
+
+		c.state.queue.places = []*Place{newest}
+
+		l := &line{waiters: make([]waiter, 1)}
 		if got := (Gate{state: c.state}).hasRoom(l, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }
+
+type fullSource struct{ Source }
 
 func TestGateIsForgottenWithItsPool(t *testing.T) {
 	t.Parallel()

@@ -3,6 +3,7 @@ package forgetting_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -163,4 +164,53 @@ func TestAnEventThatAlwaysHangsReachesThePoisonQueue(t *testing.T) {
 	s.publish(t, "e1")
 
 	require.Eventually(t, "the poison copy", func() bool { return len(poisoned()) > 0 })
+}
+
+// Each first call ignores its context and never returns. Without the rollback, its claim would keep every redelivery out.
+func TestAHandlerThatCanNoLongerCommitLeavesItsEventToTheRedelivery(t *testing.T) {
+	t.Parallel()
+
+	for _, isStep := range []bool{false, true} {
+		t.Run(fmt.Sprint("in a step of Once: ", isStep), func(t *testing.T) {
+			t.Parallel()
+
+			db := testdb.OpenWithEffects(t, testdb.PGX)
+			db.SetDuration(t, "Grace", 100*time.Millisecond)
+			db.SetDuration(t, "Overtime", 200*time.Millisecond)
+			db.SetDuration(t, "Idle", time.Second)
+
+			var calls atomic.Int32
+
+			manual := nats.JetStreamConfig{AutoProvision: true, SubscribeOptions: []natsgo.SubOpt{natsgo.ManualAck(), natsgo.AckWait(ackWait)}}
+			s := newService(t, db, onNATS(manual, ackWait))
+			arrived := s.countArrivals()
+
+			push := func(context.Context) ([]byte, error) {
+				if calls.Add(1) > 1 {
+					return nil, nil
+				}
+
+				// A step returns in the end, after many redeliveries and pings.
+				for t.Context().Err() == nil && (!isStep || arrived.Load() < 10) {
+					<-time.After(10 * time.Millisecond)
+				}
+
+				return nil, nil
+			}
+
+			s.start(t, func(msg *message.Message) (err error) {
+				if isStep {
+					_, err = inbox.Once(msg.Context(), "push", push)
+				} else {
+					_, err = push(msg.Context())
+				}
+
+				return errors.Join(err, s.Write(msg.Context(), msg.UUID))
+			})
+			s.publish(t, "e1")
+
+			s.AwaitEffects(t, "e1")
+			require.Equal(t, "the call was repeated", calls.Load() > 1, !isStep)
+		})
+	}
 }

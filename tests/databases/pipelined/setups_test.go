@@ -103,7 +103,7 @@ func TestAPgxPoolByHand(t *testing.T) {
 
 		db := sql.OpenDB(pgxinbox.Pipelined(stdlib.GetPoolConnector(pool)))
 		db.SetMaxIdleConns(0)
-		db.SetMaxOpenConns(int(pool.Config().MaxConns))
+		db.SetMaxOpenConns(int(pool.Config().MaxConns) - 1)
 
 		return db
 	}, inbox.WithoutPreparedStatements())

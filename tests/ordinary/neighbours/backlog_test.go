@@ -92,7 +92,7 @@ func TestAFullPoolIsLoggedOnce(t *testing.T) {
 			require.Equal(t, "lines", len(got), want)
 
 			for _, fields := range got {
-				require.Equal(t, "fields", fields, watermill.LogFields{"consumer": "busy0", "pool_size": pool})
+				require.Equal(t, "fields", fields, watermill.LogFields{"consumer": "busy0", "pool_size": pool, "held_by": "busy0"})
 			}
 		})
 	}
