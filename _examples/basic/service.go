@@ -32,8 +32,7 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 
 	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
 	db.SetMaxOpenConns(50)
-	db.SetMaxIdleConns(50)
-
+	db.SetMaxIdleConns(50) // with the default of 2, the pool keeps reconnecting
 	ib := must(inbox.New(db, env.dialect))
 	check(ib.Migrate(ctx))
 	db = ib.DB() // after the pool's settings, and before any repository
