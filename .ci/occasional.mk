@@ -63,7 +63,7 @@ ifneq ($(SERVICES),readme)
 endif
 
 .PHONY: bench_figures
-bench_figures: bench_adoption bench_contention ## Measure all figures of docs/performance.md into tests/bench/*.json; 30 minutes on an otherwise idle machine
+bench_figures: bench_adoption bench_contention bench_requests ## Measure all figures of docs/performance.md into tests/bench/*.json; 32 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
 	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group ordering
 	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -width 1 -group serial
@@ -78,6 +78,10 @@ bench_adoption: ## Measure only the figures of the README's diff, into tests/ben
 .PHONY: bench_contention
 bench_contention: ## Measure only the figures of handlers beside web requests, into tests/bench/contention.json; 3 minutes
 	@go run ./tests/bench -json tests/bench/contention.json -rounds 5 -duration 2s -drivers pgx,pq,mysql -group contention $(ARGS)
+
+.PHONY: bench_requests
+bench_requests: ## Measure only the figures of web requests beside a backlog, into tests/bench/requests.json; 2 minutes
+	@go run ./tests/bench -json tests/bench/requests.json -rounds 2 -duration 8s -group requests $(ARGS)
 
 .PHONY: bench_report
 bench_report: ## Generate the tables and the chart of docs/performance.md from tests/bench/*.json

@@ -19,6 +19,7 @@
 //   - duplicates: two and four instances that publish, on a backlog with a producer's duplicates
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - coldstart: a new inbox that gets 30,000 messages at once, per second of -duration
+//   - requests: web requests beside a backlog of slow handlers, on pools of 4 connections and on SQLite
 //   - pipeline: store-then-process and River, from arrival to committed effect
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
 //   - memory: the peak heap beside a backlog of large messages, and beside ten times as many
@@ -75,6 +76,7 @@ var groups = []benchGroup{
 	{"duplicates", duplicates},
 	{"cost", cost},
 	{"coldstart", coldStart},
+	{"requests", webRequests},
 	{"pipeline", pipeline},
 	{"pages", pages},
 	{"memory", memory},

@@ -152,8 +152,12 @@ func table(title string, contestants []results.Contestant) string {
 		}
 
 		for _, l := range c.Latency {
-			fmt.Fprintf(&b, "  %-26s at %2.0f %% load, %5.0f/s: latency p50 %6.1f ms, p99 %6.1f ms\n",
-				c.Name, 100*l.Load, l.Rate, l.P50.Median, l.P99.Median)
+			load := fmt.Sprintf("at %2.0f %% load", 100*l.Load)
+			if c.Requests > 0 {
+				load = "web requests"
+			}
+
+			fmt.Fprintf(&b, "  %-26s %s, %5.0f/s: latency p50 %6.1f ms, p99 %6.1f ms\n", c.Name, load, l.Rate, l.P50.Median, l.P99.Median)
 		}
 	}
 

@@ -20,7 +20,7 @@ type sample struct {
 	allocs  float64 // per event; only in the group cost
 	latency []latency
 
-	requests, failedRequests int64 // of web clients; only in the group contention
+	requests, failedRequests int64 // of web clients; only in the groups contention and requests
 }
 
 // meter takes the sample of one run. A variant starts it when everything is ready, and stops it when the work is done,

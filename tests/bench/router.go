@@ -16,22 +16,33 @@ func startRouter(ctx context.Context, add func(*message.Router, message.Subscrib
 		return nil, nil, err
 	}
 
-	messages, stopped := make(channelSubscriber), make(chan error, 1)
+	messages := make(channelSubscriber)
 	add(router, messages)
 
-	go func() { stopped <- router.Run(context.WithoutCancel(ctx)) }()
-
-	select {
-	case <-router.Running():
-	case err := <-stopped:
-		return nil, nil, fmt.Errorf("starting the router: %w", err)
+	wait, err := runRouter(ctx, router)
+	if err != nil {
+		return nil, nil, err
 	}
 
 	return messages, func() error {
 		close(messages) // the router stops with its last handler
 
-		return <-stopped
+		return wait()
 	}, nil
+}
+
+// runRouter returns when the router is running. wait returns when it has stopped.
+func runRouter(ctx context.Context, router *message.Router) (wait func() error, _ error) {
+	stopped := make(chan error, 1)
+
+	go func() { stopped <- router.Run(context.WithoutCancel(ctx)) }()
+
+	select {
+	case <-router.Running():
+		return func() error { return <-stopped }, nil
+	case err := <-stopped:
+		return nil, fmt.Errorf("starting the router: %w", err)
+	}
 }
 
 // channelSubscriber delivers the messages that are sent to it.

@@ -90,7 +90,7 @@ func fillPage(files map[string][]byte, path string, measured map[string]group) e
 func readGroups(root string) (map[string]group, error) {
 	groups := make(map[string]group)
 
-	for _, name := range []string{"results.json", "adoption.json", "contention.json"} {
+	for _, name := range []string{"results.json", "adoption.json", "contention.json", "requests.json"} {
 		f, err := results.Read(filepath.Join(root, "tests", "bench", name))
 		if err != nil {
 			return nil, err

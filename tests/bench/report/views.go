@@ -29,6 +29,7 @@ var views = map[string]func(g *group) string{
 	"ratios":   func(g *group) string { return g.table() + g.source() },
 	"speedups": func(g *group) string { return g.speedups() + g.source() },
 	"requests": func(g *group) string { return g.requests() + g.source() },
+	"waits":    func(g *group) string { return g.waits() + g.source() },
 	"headline": (*group).headline,
 	"changes":  (*group).changes,
 	"rivals":   (*group).rivals,
@@ -134,6 +135,25 @@ func (g *group) requests() string {
 		table.set(c.Title, "Range of the rounds", rangeOf(after.Ratio))
 		table.set(c.Title, "Failed requests before", fmt.Sprintf("%d of %d", before.FailedRequests, before.Requests))
 		table.set(c.Title, "Failed requests after", fmt.Sprintf("%d of %d", after.FailedRequests, after.Requests))
+	}
+
+	return table.String()
+}
+
+// waits has a row for each set-up and side of the group requests.
+func (g *group) waits() string {
+	table := newGrid()
+
+	for _, c := range g.comparisons {
+		for i, side := range []string{"no inbox", "inbox"} {
+			row, of := c.Title+", "+side, c.Contestants[i]
+			failed := 100 * float64(of.FailedRequests) / float64(of.Requests)
+
+			table.set(row, "Failed requests", fmt.Sprintf("%s %% of %d", short(failed), of.Requests))
+			table.set(row, "Median latency", short(of.Latency[0].P50.Median)+" ms")
+			table.set(row, "99th percentile", short(of.Latency[0].P99.Median)+" ms")
+			table.set(row, "Events", short(of.Rate.Median)+"/s")
+		}
 	}
 
 	return table.String()

@@ -99,7 +99,8 @@ type CPU struct {
 	Idle     float64 `json:"idle"`
 }
 
-// Latency is the time from when an event was due to be published until its commit, at a certain load.
+// Latency is the time from when an event was due to be published until its commit, at a certain load. In the group
+// requests, it is the time until a web request is answered or fails, and Load is 0.
 type Latency struct {
 	Load float64 `json:"load"` // share of the rate that the contestant reaches while events are published
 	Rate float64 `json:"rate"` // the same load in events per second
