@@ -29,7 +29,8 @@ type webSetup struct {
 }
 
 var webSetups = []webSetup{
-	{"pgx pool of 4", smallPool, withSmallPgxPool},
+	{"pgx pool of 4", smallPool, onPgxPool(smallPool)},
+	{"pgx pool of 2", smallPool, onPgxPool(2)},
 	{"`*sql.DB` of 4 on PostgreSQL", smallPool, withSmallSQLPool},
 	{"SQLite", 1, withSQLite},
 }
@@ -48,13 +49,19 @@ func (s webService) migrate(ctx context.Context) error {
 	return s.inbox.Migrate(ctx)
 }
 
-func withSmallPgxPool(ctx context.Context, b bench, withInbox bool, use func(webService) error) error {
+func onPgxPool(size int32) func(context.Context, bench, bool, func(webService) error) error {
+	return func(ctx context.Context, b bench, withInbox bool, use func(webService) error) error {
+		return withSizedPgxPool(ctx, b, size, withInbox, use)
+	}
+}
+
+func withSizedPgxPool(ctx context.Context, b bench, size int32, withInbox bool, use func(webService) error) error {
 	config, err := pgxpool.ParseConfig(b.addr)
 	if err != nil {
 		return err
 	}
 
-	config.MaxConns = smallPool
+	config.MaxConns = size
 
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
