@@ -27,11 +27,11 @@ type pusher struct {
 }
 
 // startPusher calls before in each call of "push".
-func startPusher(t *testing.T, db *testdb.DB, before func(context.Context)) *pusher {
+func startPusher(t *testing.T, db *testdb.DB, before func(context.Context), opts ...inbox.Option) *pusher {
 	t.Helper()
 	db.SetDuration(t, "Idle", 400*time.Millisecond)
 
-	p := &pusher{Service: fixture.New(t, db), pushes: running.NewBroker(), orders: running.NewBroker()}
+	p := &pusher{Service: fixture.New(t, db, opts...), pushes: running.NewBroker(), orders: running.NewBroker()}
 	db.SetMaxOpenConns(4)
 
 	var released context.Context
@@ -83,6 +83,17 @@ func TestHungHandlersGiveWayToAConsumerWithoutAConnection(t *testing.T) {
 		p.finish(t)
 
 		db.RequireOnce(t, append(ids, running.UUIDs(p.hung)...)...)
+	})
+}
+
+func TestWithTxTimeoutFreesTheConnectionsOfHungHandlers(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "as the log line advises", func(t *testing.T, db *testdb.DB) {
+		p := startPusher(t, db, func(context.Context) {}, inbox.WithTxTimeout(3*time.Second))
+		p.orders.DeliverIDs(t, "order")
+
+		db.RequireOnce(t, "order")
 	})
 }
 
