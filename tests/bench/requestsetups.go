@@ -29,8 +29,8 @@ type webSetup struct {
 }
 
 var webSetups = []webSetup{
-	{"pgx pool of 4", smallPool, onPgxPool(smallPool)},
-	{"pgx pool of 2", smallPool, onPgxPool(2)},
+	{"pgx pool of 4", smallPool, withPgxPoolOf(smallPool)},
+	{"pgx pool of 2", smallPool, withPgxPoolOf(2)},
 	{"`*sql.DB` of 4 on PostgreSQL", smallPool, withSmallSQLPool},
 	{"SQLite", 1, withSQLite},
 }
@@ -49,7 +49,7 @@ func (s webService) migrate(ctx context.Context) error {
 	return s.inbox.Migrate(ctx)
 }
 
-func onPgxPool(size int32) func(context.Context, bench, bool, func(webService) error) error {
+func withPgxPoolOf(size int32) func(context.Context, bench, bool, func(webService) error) error {
 	return func(ctx context.Context, b bench, withInbox bool, use func(webService) error) error {
 		return withSizedPgxPool(ctx, b, size, withInbox, use)
 	}
