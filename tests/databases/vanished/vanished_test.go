@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -131,7 +133,8 @@ func TestAHandlersStatementToAVanishedHostIsNoFailedAttempt(t *testing.T) {
 		})
 
 		// Any other error is a nack. The old session keeps its claim until the close reaches the server.
-		retry := middleware.Retry{MaxRetries: 3, ShouldRetry: func(p middleware.RetryParams) bool { return errors.Is(p.Err, inbox.ErrInFlight) }}
+		isInFlight := func(p middleware.RetryParams) bool { return errors.Is(p.Err, inbox.ErrInFlight) }
+		retry := middleware.Retry{MaxRetries: 3, ShouldRetry: isInFlight}
 
 		router := running.NewRouter(t)
 		router.AddHandler("billing", "orders", s.orders, "unused", running.NewPubSub(t), retry.Middleware(h))
