@@ -27,7 +27,7 @@ func TestDecide(t *testing.T) {
 		ack, nack   = answer{Acked: true}, answer{}
 		last        = attempt.Claim{Kind: attempt.Leased, Retries: 2}
 		unpublished = attempt.Claim{Kind: attempt.Leased, Retries: 2, Unpublished: true}
-		refused     = attempt.Claim{Kind: attempt.Leased, Retries: 2, Unpublished: true, WasRefused: true}
+		refused     = attempt.Claim{Kind: attempt.Leased, Retries: 2, Unpublished: true, WasRejected: true}
 		reject      = attempt.Call{Verdict: attempt.Verdict{Reject: true}}
 	)
 
@@ -57,8 +57,8 @@ func TestDecide(t *testing.T) {
 		"a nack after a skip":             {attempt.State{Stage: attempt.Skipped, Claim: last}, nack, writeOutcome, queue.Done, false},
 		"outputs that fail":               {attempt.State{Stage: attempt.Publishing, Claim: last}, nack, writeOutcome, queue.Retry, false},
 		"outputs that fail again":         {attempt.State{Stage: attempt.Processed, Claim: unpublished}, nack, writeOutcome, queue.Retry, false},
-		"outputs that are refused again":  {attempt.State{Stage: attempt.Processed, Claim: refused, Err: publish.ErrRefused}, nack, writeOutcome, queue.Undeliverable, false},
-		"a refusal after an outage":       {attempt.State{Stage: attempt.Processed, Claim: unpublished, Err: publish.ErrRefused}, nack, writeOutcome, queue.Retry, false},
+		"outputs that are refused again":  {attempt.State{Stage: attempt.Processed, Claim: refused, Err: publish.ErrRejected}, nack, writeOutcome, queue.Undeliverable, false},
+		"a refusal after an outage":       {attempt.State{Stage: attempt.Processed, Claim: unpublished, Err: publish.ErrRejected}, nack, writeOutcome, queue.Retry, false},
 		"an outage after a refusal":       {attempt.State{Stage: attempt.Processed, Claim: refused, Err: errHandler}, nack, writeOutcome, queue.Retry, false},
 		"a handler that committed a part": {attempt.State{Claim: leased, Partial: errHandler}, ack, writeOutcome, queue.Rejected, false},
 		"kept messages that fail":         {attempt.State{Stage: attempt.Publishing, Claim: last, Unsent: true}, ack, writeOutcome, queue.Retry, false},

@@ -17,7 +17,7 @@ type Claim struct {
 	Token       store.Token
 	Ordered     bool // the message has an ordering key, so its completion must make the key's next message due
 	Unpublished bool // the event is already processed, and only its outputs remain to be published
-	WasRefused  bool // the broker has refused the outputs in the previous attempt
+	WasRejected bool // the broker has rejected the outputs in the previous attempt
 	Retries     int  // the attempts that counted before this attempt
 }
 

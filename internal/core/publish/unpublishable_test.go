@@ -30,8 +30,8 @@ func TestMarkRefusal(t *testing.T) {
 		"the server refused a message: a queue is full or unavailable":                                            false,
 		"no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer":  false,
 	} {
-		err := markRefusal(errors.Join(errors.New("other"), fmt.Errorf("topic %q: %w", "message too large", errors.New(text))))
-		if errors.Is(err, ErrRefused) != want || WasRefused(err.Error()) != want {
+		err := markRejection(errors.Join(errors.New("other"), fmt.Errorf("topic %q: %w", "message too large", errors.New(text))))
+		if errors.Is(err, ErrRejected) != want || WasRejected(err.Error()) != want {
 			t.Errorf("got %q, want a refusal: %t", err, want)
 		}
 	}

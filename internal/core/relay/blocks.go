@@ -23,8 +23,8 @@ const anyCause = ""
 // add notes the failures of an event whose previous error was lastError.
 func (b blocks) add(failed publish.Failures, lastError string) {
 	for to, err := range failed {
-		// A skipped destination has not failed again, and a refusal concerns only its own message.
-		if errors.Is(err, publish.ErrBlocked) || errors.Is(err, publish.ErrRefused) {
+		// A skipped destination has not failed again, and a rejection concerns only its own message.
+		if errors.Is(err, publish.ErrBlocked) || errors.Is(err, publish.ErrRejected) {
 			continue
 		}
 

@@ -170,7 +170,7 @@ func TestRefusedReturnedMessagesBecomeAPublication(t *testing.T) {
 	t.Parallel()
 
 	p := newProgress(wire.Outputs{Stamp: 1, Returned: callOf("r").Messages})
-	if p.noteResult(publish.Result{Publication: callOf("r"), Err: publish.ErrRefused}); len(p.left.Kept) != 1 || len(p.left.Returned) != 0 {
+	if p.noteResult(publish.Result{Publication: callOf("r"), Err: publish.ErrRejected}); len(p.left.Kept) != 1 || len(p.left.Returned) != 0 {
 		t.Errorf("left is %+v", p.left)
 	}
 }

@@ -39,7 +39,7 @@ const (
 	Postponed Outcome = "postponed" // due again after a delay; this attempt does not count
 	Returned  Outcome = "returned"  // due now; this attempt does not count
 
-	// Undeliverable makes a dead letter of a processed event whose outputs the broker refuses. For a processed event,
+	// Undeliverable makes a dead letter of a processed event whose outputs the broker rejects. For a processed event,
 	// the engines treat every other outcome but Done as Retry.
 	Undeliverable Outcome = "undeliverable"
 )

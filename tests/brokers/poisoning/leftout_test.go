@@ -22,7 +22,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The publishers of these brokers refuse a message whose context has ended, and Timeout leaves such a context behind.
+// The publishers of these brokers reject a message whose context has ended, and Timeout leaves such a context behind.
 func TestABadMessageOfALeftOutHandlerIsPoisoned(t *testing.T) {
 	t.Parallel()
 

@@ -1,4 +1,4 @@
-// Package retries_test tests the inbox's own retries with real brokers: outputs that a broker refuses, and the broker's data in
+// Package retries_test tests the inbox's own retries with real brokers: outputs that a broker rejects, and the broker's data in
 // the context of a retry.
 package retries_test
 

@@ -214,7 +214,7 @@ func TestTheRelaysHold(t *testing.T) {
 		s.broker.before = func(*message.Message) error { return errors.New("message too large") }
 
 		returned, err := s.repeat(times(3))
-		require.ErrorIs(t, err, publish.ErrRefused)
+		require.ErrorIs(t, err, publish.ErrRejected)
 		require.Equal(t, "returned", len(returned), 0)
 		require.Equal(t, "calls", s.broker.refusals(), 1)
 	})

@@ -186,7 +186,7 @@ func (h history) failPublishing() {
 	h.awaitAgreement(keys...)
 }
 
-// refuseOutputs adds events whose message the broker refuses once. Each event is acked, and its duplicate sends the saved message.
+// refuseOutputs adds events whose message the broker rejects once. Each event is acked, and its duplicate sends the saved message.
 func (h history) refuseOutputs() {
 	for range perCustomer {
 		id := fmt.Sprint("e", len(h.model.events))

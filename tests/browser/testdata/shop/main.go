@@ -40,7 +40,7 @@ var scenes = map[string]func(s shop){
 		}
 	},
 	// order-1 is handled, order-2 waits for its last attempt, and order-3 is a dead letter. order-4 is handled, but the
-	// broker refuses its output.
+	// broker rejects its output.
 	"failures": func(s shop) {
 		s.deliver("billing", "order-1", "placed", inbox.StateProcessed)
 		s.deliver("billing", "order-2", "fail", inbox.StateWaiting)
