@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/admit"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -22,6 +23,12 @@ var (
 	// ErrAlreadyAcked is returned for a message that was acked or nacked before it reached the middleware, for example
 	// by Watermill's InstantAck. The inbox cannot keep its guarantees for such a message.
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
+
+	// ErrRefused matches the error with which the inbox refuses a mistake that would lose events or repeat their effects,
+	// at the start or in an attempt. The error's text ends with the name of an entry in docs/warnings.md. It matches all
+	// refusals that [WithoutWarnings] can waive, and also shared-table and own-copy. It does not match [ErrNoEventID],
+	// [ErrTooOld], a late statement, a misplaced [InTx] or a BeginTx with a stricter isolation level.
+	ErrRefused = advice.ErrRefused
 
 	// ErrInFlight is returned when another transaction is still processing the same event after the connection's lock
 	// timeout or statement timeout, and for a copy of an event that is handled inside the event's own handler. The

@@ -29,7 +29,7 @@ func TestHandlersOnTheInboxsDB(t *testing.T) {
 		)
 	}
 
-	const noContext, refused = "without the message's context", "lacks its handler's context"
+	const noContext, refused = "without the message's context", "lacks the handler's context"
 
 	for name, c := range map[string]struct {
 		handle func(ctx context.Context, db *sql.DB) error

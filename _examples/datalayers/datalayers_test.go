@@ -197,6 +197,21 @@ func chargeInBatches(t *testing.T, db database, charge message.NoPublishHandlerF
 
 var errAfterWork = errors.New("failed after the work")
 
+func TestARefusalNamesTheCallerOfSqlcsCode(t *testing.T) {
+	t.Parallel()
+
+	db := newDatabase(t, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	queries := billing.New(db.Inbox.DB())
+
+	_, err := db.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) {
+		return nil, queries.CreateCharge(context.Background(), billing.CreateChargeParams{OrderID: "1"})
+	})(newOrder())
+
+	if !errors.Is(err, inbox.ErrRefused) || !strings.Contains(err.Error(), "datalayers_test.go:") {
+		t.Fatalf("got %v, want a refusal that names this file", err)
+	}
+}
+
 func TestGORM(t *testing.T) {
 	t.Parallel()
 

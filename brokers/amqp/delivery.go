@@ -70,7 +70,7 @@ func (d *delivery) Ack() {
 // https://www.rabbitmq.com/docs/4.3/nack.
 func (d *delivery) Nack() time.Duration {
 	if d.nackMayDrop() {
-		bridge.LogError(d.logger, "rabbitmq-delivery-limit", errDeliveryLimit, d.fields.Add(d.Fields()))
+		bridge.LogError(d.logger, "rabbitmq-delivery-limit", nil, d.fields.Add(d.Fields()))
 	}
 
 	if d.config.Consume.NoRequeueOnNack || d.exhausted() {

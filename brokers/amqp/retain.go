@@ -30,10 +30,7 @@ const (
 	retainTimeout = 25 * time.Minute
 )
 
-var (
-	errRetainTimeout = errors.New("amqp: a message has blocked its ordering key for 25 minutes")
-	errDeliveryLimit = errors.New("amqp: a message has reached the delivery limit")
-)
+var errRetainTimeout = errors.New("amqp: a message has blocked its ordering key for 25 minutes")
 
 // retain counts a failure of a message with an ordering key, and reports whether to retry it in this process.
 func (d *delivery) retain() bool {

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"errors"
 	"hash/maphash"
 	"sync"
 
@@ -11,12 +10,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-var errSplitKey = errors.New("kafka: one ordering key arrived on two partitions")
-
 // warnOfSplitKey logs the first record whose ordering key has also arrived on another partition.
 func (c *consumer) warnOfSplitKey(key string, record *sarama.ConsumerMessage) {
 	if other, split := c.keyPartitions.observe(key, record.Partition); split {
-		bridge.LogError(c.logger, "kafka-split-key", errSplitKey,
+		bridge.LogError(c.logger, "kafka-split-key", nil,
 			c.fields.Add(delivery{c, record}.Fields()).Add(watermill.LogFields{"kafka_other_partition": other}))
 	}
 }

@@ -117,7 +117,7 @@ func (a *audit) reportSkips(found skips, stream *nats.StreamInfo) {
 			errors.New("the stream's limits have overtaken the consumer's backlog"), fields)
 	case found.possible:
 		preset.Notice(a.logger,
-			"The stream has removed messages beyond the consumer's position; any that had this topic were skipped",
+			"The stream has removed unread messages, which may have had this topic",
 			fields)
 	}
 }

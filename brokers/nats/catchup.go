@@ -137,7 +137,7 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 		before, expired := c.expireCatchUp()
 		if expired {
 			preset.Notice(c.logger,
-				"Unacked messages were not redelivered in time, so later messages of their keys go first", c.fields)
+				"Unacked messages were not redelivered in time, so later messages go first", c.fields)
 		}
 
 		if !before.isRunning() {
@@ -152,7 +152,7 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 		if !announced && time.Since(before.began) > transitTime {
 			announced = true
 
-			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep the order of their keys",
+			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep their keys' order",
 				c.fields)
 		}
 

@@ -70,10 +70,9 @@ func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, e
 	if err == nil && info.NumPending > 0 {
 		fields := watermill.LogFields{
 			"topic": topic, "nats_stream": stream, "nats_consumer": config.Durable, "messages": info.NumPending,
+			"fix": "If Watermill's subscriber has handled them, stop the service and recreate the consumer after them.",
 		}
-		preset.Notice(s.logger, "The consumer is new, and receives all messages that the stream already holds; "+
-			"if Watermill's subscriber has handled them before, "+
-			"stop the service and recreate the consumer at the first unhandled sequence", fields)
+		preset.Notice(s.logger, "The consumer is new, and receives all messages that the stream already holds", fields)
 	}
 
 	return info, err

@@ -45,7 +45,7 @@ func (w *watcher) completeTakeover(stream *nats.StreamInfo, floor uint64) error 
 	}
 
 	preset.Notice(w.logger,
-		"Watermill's subscriber has stopped, and a new consumer continues at its last acked position",
+		"Watermill's subscriber has stopped, and a successor takes its acked position",
 		w.fields.Add(watermill.LogFields{
 			"nats_consumer":       successor.Name,
 			"nats_start_sequence": successor.Config.OptStartSeq,

@@ -72,7 +72,7 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 
 	if !waited {
 		preset.Notice(c.logger,
-			"The consumer has no deliver group, so this instance stands by until its other subscribers have stopped",
+			"The consumer has no deliver group, so this instance stands by while others run",
 			c.fields)
 	}
 
@@ -117,7 +117,7 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 	}
 
 	preset.Notice(w.logger,
-		"Nobody handles the messages of Watermill's consumer, so this instance stops waiting for its deletion",
+		"Nobody handles the messages of Watermill's consumer, so this instance takes over",
 		w.fields)
 
 	err := w.completeTakeover(stream, ackFloorOf(info))

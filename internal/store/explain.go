@@ -3,6 +3,8 @@ package store
 import (
 	"errors"
 	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // explain wraps the error of one of the inbox's own statements in a statementError, so that classify can tell it from a
@@ -40,10 +42,10 @@ var explanations = map[Meaning]error{
 
 // errForbidden explains a privilege error of the inbox's own statements. A handler's privilege error is not marked,
 // because it may affect only one kind of event.
-var errForbidden = errors.New("the inbox's role lacks a privilege, see docs/security.md")
+var errForbidden = errors.New("the inbox's role lacks a privilege, see " + advice.ManualURL + "security.md")
 
 var errRerouted = errors.New("the event's partition is being created " +
-	"(if this persists, run Inbox.Migrate with WithPartitioning as the tables' owner)")
+	"(if this persists, run ib.Migrate with WithPartitioning as the tables' owner)")
 
 var errUnprepared = errors.New("a proxy such as PgBouncer before 1.21 does not keep prepared statements: " +
 	"use inbox.WithoutPreparedStatements and, with pgx, default_query_exec_mode=cache_describe")

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -21,7 +22,7 @@ func IsLegacyVersion(version int) bool { return version > 1 && version <= LastLe
 
 // ErrLegacy means that the tables have not been converted yet.
 const ErrLegacy = SchemaError("inbox tables have the legacy format: stop the processes of that version, " +
-	"then call Inbox.Migrate or run inbox migrate (see docs/upgrading.md)")
+	"then call ib.Migrate or run inbox migrate (see " + advice.ManualURL + "upgrading.md)")
 
 // LegacyRecords is implemented by the engines that had the legacy format.
 type LegacyRecords interface {

@@ -54,8 +54,7 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (quar
 // quarantine.taken.
 func (s *subscription) runAlone(b *backlog, deliveries []*delivery) {
 	s.workers.quarantine.exclusive.Store(true)
-	advice.CrashSuspects.Log(s.host.Logger, errSuspect,
-		s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
+	advice.CrashSuspects.Log(s.host.Logger, nil, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
 	for _, d := range deliveries {
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})

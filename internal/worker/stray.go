@@ -86,7 +86,7 @@ func (d *delivery) refuseStrayAck() bool {
 	}
 
 	d.NoteFailedCall(errStray)
-	d.warn(advice.ReplacedContext, errStray)
+	d.warn(advice.ReplacedContext, nil)
 
 	return true
 }

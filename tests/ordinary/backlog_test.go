@@ -164,7 +164,7 @@ func TestABacklogIsHeldWhileTheServerIsSilent(t *testing.T) {
 
 			delivered := offerAll(t.Context(), events, *in)
 
-			require.Eventually(t, "the inbox notices", func() bool { return s.log.Count("cannot reach or write") > 0 })
+			require.Eventually(t, "the inbox notices", func() bool { return s.log.Count("database-outage") > 0 })
 			line.Speak()
 			require.OK(t, require.Await(t, "the acks", delivered))
 

@@ -54,7 +54,7 @@ func newCommittingHandler(t *testing.T, r *repository) message.NoPublishHandlerF
 }
 
 func lostEvents(log fixture.Log) (ids []any) {
-	for _, logged := range log.Warnings("has lost the rest") {
+	for _, logged := range log.Warnings("lost-after-commit") {
 		ids = append(ids, logged.Fields["event_id"])
 	}
 

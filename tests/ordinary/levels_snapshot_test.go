@@ -62,7 +62,6 @@ func TestLevelsWhenRepeatableReadIsSet(t *testing.T) {
 	t.Parallel()
 
 	const (
-		condition      = "every read that must be current uses FOR UPDATE"
 		changeReadRows = "UPDATE {movements} SET amount = 20"
 	)
 
@@ -101,7 +100,7 @@ func TestLevelsWhenRepeatableReadIsSet(t *testing.T) {
 
 			require.Equal(t, "the first event without a level", as("billing"), right)
 			require.Equal(t, "the second event", as("billing"), blocks)
-			log.RequireOneWarning(t, serializing, condition)
+			log.RequireOneWarning(t, serializing)
 		})
 	}
 }

@@ -45,7 +45,7 @@ const (
 	lockFirst   = balance + " FOR UPDATE"
 	sumIsSaved  = "(" + balance + ") = (" + sumOfFirst + ")"
 	functionOf  = "CREATE FUNCTION f() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; %s INTO n; RETURN n; END"
-	serializing = "now runs a handler at SERIALIZABLE"
+	serializing = "serializable-handler"
 )
 
 var levelCases = []levelCase{
@@ -244,7 +244,7 @@ func (c levelCase) test(t *testing.T, db *testdb.DB) {
 	require.Equal(t, "the level has changed", log.Count("at this isolation level") > 0, c.chosen != sql.LevelRepeatableRead)
 
 	if c.chosen == sql.LevelSerializable {
-		log.RequireOneWarning(t, serializing, "other requests", "WithoutTx")
+		log.RequireOneWarning(t, serializing, "WithoutTx")
 		require.ErrorNames(t, fmt.Errorf("%v", log.Errors()[0].Fields), "serializable-handler", "call_site:", "_test.go:")
 	} else {
 		log.RequireWarnings(t)

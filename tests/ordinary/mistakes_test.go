@@ -71,7 +71,7 @@ func TestHandlerThatWritesAndPublishes(t *testing.T) {
 				return errors.Join(s.pool.exec(ctx, s.pool, bookFive), in.publish(ctx, "invoice"))
 			}).deliver(t, 1, 1)
 		},
-		rows: movements, want: want, warnings: []string{"write to a sql.DB outside its transaction"},
+		rows: movements, want: want, warnings: []string{"pool-write"},
 	})
 
 	compare(t, comparison{

@@ -17,7 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-const outerTxWarning = "commits after the event is recorded"
+const outerTxWarning = "outer-transaction"
 
 // oneMovementEach is the outcome of a service that has booked every event once.
 var oneMovementEach = outcome{Rows: []string{strconv.Itoa(events)}}
@@ -112,7 +112,7 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 			}))
 
 			_, err := handler(message.NewMessage("1", nil))
-			require.ErrorNames(t, err, "give the middleware ib.DB() and add it after ib.Middleware")
+			require.ErrorNames(t, err, "ib.DB()", "after ib.Middleware")
 			require.Equal(t, "records", db.Count(t, "inbox"), 0)
 			require.Equal(t, "movements", db.Int(t, r.sql(movements)), 0)
 			log.RequireWarnings(t, outerTxWarning)
@@ -157,7 +157,7 @@ func TestATransactionBeforeTheInboxStallsSQLite(t *testing.T) {
 			ended <- err
 		}()
 
-		require.Eventually(t, "the log line", func() bool { return log.Count("a middleware before ib.Middleware") > 0 })
+		require.Eventually(t, "the log line", func() bool { return log.Count("rejected-statements") > 0 })
 		require.Equal(t, "records", db.Count(t, "inbox"), 0)
 		shutDown()
 		require.Equal(t, "the delivery has failed", require.Await(t, "the end of the delivery", ended) != nil, true)

@@ -36,7 +36,7 @@ func TestForgottenMigrate(t *testing.T) {
 		ib := db.NewUnmigrated(t, inbox.WithLogger(log))
 
 		require.ErrorIs(t, newIdleRouter(t, ib).Run(t.Context()), inbox.ErrNotMigrated)
-		log.RequireOneWarning(t, "migrate the tables")
+		log.RequireOneWarning(t, "unmigrated-upkeep")
 		require.ErrorIs(t, log.Errors()[0].Err, inbox.ErrNotMigrated)
 
 		require.OK(t, ib.Migrate(t.Context()))

@@ -240,6 +240,6 @@ func TestThrottledConsumer(t *testing.T) {
 		}
 
 		require.OK(t, meet(t, ib))
-		log.RequireOneWarning(t, "lock order", "ib.DB()")
+		log.RequireOneWarning(t, "persistent-conflicts", "ib.DB()")
 	})
 }

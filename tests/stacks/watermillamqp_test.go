@@ -20,5 +20,5 @@ func TestThePublisherOfWatermillAMQPV1IsRefused(t *testing.T) {
 	running.CloseLater(t, pub, err)
 
 	_, err = fixture.New(t, testdb.Open(t, testdb.Default())).Inbox.Publisher("events", pub)
-	require.ErrorNames(t, err, `publisher "events" cannot start`, "upgrade to watermill-amqp/v3", "unconfirmed-publisher")
+	require.ErrorNames(t, err, `publisher "events": `, "use watermill-amqp/v3", "unconfirmed-publisher")
 }

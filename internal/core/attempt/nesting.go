@@ -28,7 +28,7 @@ type Nesting struct {
 // a duplicate.
 var ErrOuterWrite = errors.New("the handler wrote to the transaction of another inbox around it, " +
 	"where a failure would lose the write: use one inbox per handler; for retries with Pick, " +
-	"use Inbox.Subscriber instead of AddHandler")
+	"use ib.Subscriber instead of AddHandler")
 
 // BeginNesting is called before the attempt's handler gets msg. It returns nil unless ctx comes from another inbox's
 // handler call for the same message.

@@ -10,8 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 )
 
-var errLockout = errors.New("inbox: a statement has failed, because the handler holds the database's write lock; " +
-	"if the statement is the handler's own work, pass it the handler's context")
+var errLockout = errors.New("a statement has failed, because the handler holds the database's write lock")
 
 // WarnOfLockout implements [bypass.Event], and warns once for each consumer and call site. A transaction that still
 // waits for its claim has no lock, and a short transaction is no worse than any other writer.

@@ -7,5 +7,5 @@ func (m *Member) KeepsLocks() bool { return !m.transaction.p.Advice.Waives(advic
 
 // NoteEarlyUnlock implements [session.Handler].
 func (m *Member) NoteEarlyUnlock() {
-	m.transaction.p.Advice.WarnAt(advice.EarlyUnlock.Guess(), m.Call.Event.Event, nil)
+	m.transaction.p.Advice.WarnAt(advice.EarlyUnlock.Suspected, m.Call.Event.Event, nil)
 }

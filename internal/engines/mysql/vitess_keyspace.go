@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -76,7 +77,7 @@ func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
 }
 
 func unsafeSetup(format string, args ...any) error {
-	return fmt.Errorf("%w: %s (see docs/scale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s (see %sscale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...), advice.ManualURL)
 }
 
 func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, error) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -60,7 +61,8 @@ func refuseDependents(ctx context.Context, tx *store.Tx) error {
 	}
 
 	if dependent.Valid {
-		return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md",
+		return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see "+
+			advice.ManualURL+"partitions.md",
 			dependent.String)
 	}
 

@@ -91,7 +91,7 @@ func (c *ImportCheck) Add(ev identity.Event) identity.Event {
 		about := subject{consumer: name, aspect: "time"}
 		c.report(about, Mismatch, "consumer %q uses WithEventTime, "+
 			"so its keys contain each event's time, but id %q has none: "+
-			"call Inbox.Import with Event.Time on an inbox with that option", name, identity.Printable(ev.ID))
+			"call ib.Import with Event.Time on an inbox with that option", name, identity.Printable(ev.ID))
 	}
 
 	c.checkNotation(name, rec, known, ev.ID)

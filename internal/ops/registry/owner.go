@@ -108,8 +108,7 @@ func (c catalogue) resolve(o owner) map[string]string {
 }
 
 // sharedTableFix is the remedy for two rivals.
-var sharedTableFix = `give each service its own table with WithTable, or pass WithTable("public.inbox") if both are ` +
-	"one service; see " + advice.Link("shared-table")
+var sharedTableFix = advice.SharedTable.Clause() + "; see " + advice.Link("shared-table")
 
 // Rivalries returns a risk for each consumer that two services have run in the default table, if the database's
 // connection has the schema of one of them. It lets an operator see the refusal before a service meets it.

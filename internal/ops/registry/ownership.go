@@ -150,7 +150,7 @@ func (r *Registry) decide(ctx context.Context, names []string) error {
 
 func (r *Registry) refuse(refusals map[string]error) {
 	for _, name := range slices.Sorted(maps.Keys(refusals)) {
-		advice.SharedTable.Log(r.db.Settings.Logger, refusals[name], watermill.LogFields{"consumer": name})
+		advice.SharedTable.Log(r.db.Settings.Logger, nil, watermill.LogFields{"consumer": name})
 		r.verdicts.Store(name, verdict{refusal: refusals[name]})
 	}
 }
@@ -247,9 +247,9 @@ func (c *comparison) compare(ctx context.Context, tx *store.Tx, stored map[strin
 
 	for name, o := range previous {
 		if catalogue(tables).isRival(c.service, o) {
-			c.refusals[name] = fmt.Errorf("%w: consumer %q in %s belongs to %q with the search_path %q, and this "+
-				"process has %q; %s", ErrSharedTable, name, c.db.Tables.Ledger, o.Program, o.Path, c.service.Path,
-				sharedTableFix)
+			problem := fmt.Errorf("%w: %q has it with the search_path %q, and this process has %q",
+				ErrSharedTable, o.Program, o.Path, c.service.Path)
+			c.refusals[name] = advice.SharedTable.Refuse(fmt.Sprintf("consumer %q in %s", name, c.db.Tables.Ledger), problem)
 		}
 	}
 

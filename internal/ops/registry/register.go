@@ -114,7 +114,7 @@ func (r *Registry) registerPending(limit context.Context, since time.Time, slack
 				fields.Add(watermill.LogFields{"err": err}))
 			time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
 		case c.exists():
-			r.db.Settings.Advice.WarnOfConflict(c.warning, fields)
+			c.log(r.db.Settings.Advice, fields)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -89,9 +90,10 @@ func summarizeGaps(gaps []AccessGap) store.SchemaRisk {
 	}
 
 	return store.SchemaRisk{
-		Name:    "privileges",
-		Problem: "this role cannot use the inbox's tables (see docs/security.md): " + strings.Join(problems, "; "),
-		Fix:     "run as their owner: " + strings.Join(fixes, "; "),
+		Name: "privileges",
+		Problem: "this role cannot use the inbox's tables (see " + advice.ManualURL + "security.md): " +
+			strings.Join(problems, "; "),
+		Fix: "run as their owner: " + strings.Join(fixes, "; "),
 	}
 }
 

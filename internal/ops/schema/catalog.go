@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -215,7 +216,7 @@ const undoChanges = "undo the changes that Migrate did not make or restore a bac
 
 func (c Catalog) unknownSchemaError(found, fix string) error {
 	return store.SchemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; "+
-		"nothing was changed: %s, then run inbox migrate or Inbox.Migrate (see docs/upgrading.md)",
+		"nothing was changed: %s, then run inbox migrate or ib.Migrate (see "+advice.ManualURL+"upgrading.md)",
 		c.Version, found, fix))
 }
 

@@ -102,8 +102,8 @@ func (s *Statement) giveWay(size int) error {
 	s.Session.GiveWay(err)
 
 	fields := s.Event.LogFields().Add(watermill.LogFields{"call_site": site})
-	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, "+
-		"because the pool had no second connection for it; passing msg.Context() or a larger pool avoids that", fields)
+	s.DB.Settings.Logger.Info("Inbox repeats a handler that got no second connection, and runs fewer handlers",
+		fields.Add(watermill.LogFields{"fix": "Pass msg.Context() to the statement, or enlarge the pool."}))
 
 	return err
 }

@@ -82,7 +82,7 @@ func TestARestartOnRedisInADatabaseOutage(t *testing.T) {
 			log, stop := r.start(pool, config, "first")
 			plugIn := line.Unplug()
 			r.publish("held")
-			await(t, "the outage", func() bool { return log.Count("is holding all messages") > 0 })
+			await(t, "the outage", func() bool { return log.Count("database-outage") > 0 })
 			stop()
 			plugIn()
 

@@ -348,6 +348,6 @@ func TestTheSwitchToAnIDForTombstones(t *testing.T) {
 
 		d := v.deploy("view", "rewound", inbox.WithEventID(kafka.EventID))
 		require.Equal(t, "rows", v.awaitProcessed(d, "view", 4), map[string]int{"b": 1, "last": 1})
-		await(t, "the warning", func() bool { return d.Log.Count("changed its") > 0 })
+		await(t, "the warning", func() bool { return d.Log.Count("changed-setting") > 0 })
 	})
 }

@@ -49,7 +49,7 @@ func TestAWriteWithoutTheContextLosesNoEvent(t *testing.T) {
 			s.publish(t, ids...)
 
 			db.AwaitEffects(t, ids...)
-			s.Log.RequireWarnings(t, "write without its context")
+			s.Log.RequireWarnings(t, "write-without-context")
 		})
 	}
 

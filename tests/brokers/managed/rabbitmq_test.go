@@ -222,11 +222,11 @@ func TestRabbitMQPresetLogsAMessageThatAnExistingLimitDrops(t *testing.T) {
 
 			for range 3 {
 				msg := require.Await(t, "a delivery", messages)
-				require.Equal(t, "early reports", len(r.log.matching("drops a failing message")), 0)
+				require.Equal(t, "early reports", len(r.log.matching("rabbitmq-delivery-limit")), 0)
 				msg.Nack()
 			}
 
-			r.log.await(t, "ERROR", "drops a failing message")
+			r.log.await(t, "ERROR", "rabbitmq-delivery-limit")
 			r.publish("next")
 			requireNext(t, messages, "next")
 

@@ -78,7 +78,7 @@ func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 	}
 
 	v.awaitNotReady("was deleted")
-	v.awaitLog(watermill.ErrorLogLevel, "restore or create it")
+	v.awaitLog(watermill.ErrorLogLevel, "nats-stream-gone")
 
 	s.addStream(natsgo.StreamConfig{}) // fails if a preset has taken the subject
 	require.OK(t, pub.Publish(s.topic, message.NewMessage("first", nil), message.NewMessage("second", nil)))
@@ -158,7 +158,7 @@ func TestMessagesThatExpireWhileTheServiceIsDownAreLogged(t *testing.T) {
 		text     string
 	}{
 		"the stream stores only the topic": {".placed", watermill.ErrorLogLevel, "at least 7 messages"},
-		"the stream stores other subjects": {".>", watermill.InfoLogLevel, "beyond the consumer's position"},
+		"the stream stores other subjects": {".>", watermill.InfoLogLevel, "removed unread messages"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -110,7 +110,7 @@ func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
 	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	o.bookmark() // fails unless the permission to create consumers is enough
 	require.OK(t, old.Close())
-	v.awaitLog(watermill.InfoLogLevel, "last acked position")
+	v.awaitLog(watermill.InfoLogLevel, "acked position")
 	o.publish("m")
 	v.handle("m")
 	v.requireNoErrors()
@@ -130,7 +130,7 @@ func TestARefusedBookmarkIsCreatedAfterTheGrant(t *testing.T) {
 			o.runWatermill(o.topic)
 
 			v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
-			v.awaitLog(watermill.ErrorLogLevel, "let the user create consumers")
+			v.awaitLog(watermill.ErrorLogLevel, "nats-bookmark-failed")
 
 			o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
 			v.awaitLog(watermill.InfoLogLevel, "The bookmark is now in place")
@@ -160,7 +160,7 @@ func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing
 	second.handle(ids[20:]...)
 
 	for _, v := range []*presetSubscriber{first, second} {
-		v.awaitLog(watermill.ErrorLogLevel, "allow its user to update the consumer")
+		v.awaitLog(watermill.ErrorLogLevel, "nats-shared-order")
 		require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
 	}
 }
@@ -188,7 +188,7 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	o.permit(o.subscriberPermissions()[:3], []string{"_INBOX.>", "deliver." + o.stream})
 
 	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
-	v.awaitLog(watermill.ErrorLogLevel, "cannot detect messages that the stream removes")
+	v.awaitLog(watermill.ErrorLogLevel, "nats-stream-unreadable")
 	o.publish("m")
 	v.handle("m")
 	require.OK(t, v.Ready(t.Context()))
@@ -246,7 +246,7 @@ func TestAnOutageIsLoggedAndEndsReadiness(t *testing.T) {
 
 	require.OK(t, o.Kill())
 	v.awaitNotReady("nats: ")
-	v.awaitLog(watermill.ErrorLogLevel, "lost its broker")
+	v.awaitLog(watermill.ErrorLogLevel, "broker-lost")
 
 	o.restart("password: secret")
 	v.awaitReady()
@@ -273,7 +273,7 @@ func TestAnOutageWithManyMessagesInFlightLogsAFewLines(t *testing.T) {
 	}
 
 	require.OK(t, o.Kill())
-	v.awaitLog(watermill.ErrorLogLevel, "lost its broker")
+	v.awaitLog(watermill.ErrorLogLevel, "broker-lost")
 
 	for _, msg := range messages {
 		msg.Ack()

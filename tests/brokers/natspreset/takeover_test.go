@@ -161,7 +161,7 @@ func TestARollingDeployFromWatermillNeitherRepeatsNorLosesEvents(t *testing.T) {
 
 			s.publish("during the deploy")
 			v.handle("during the deploy")
-			v.awaitLog(watermill.InfoLogLevel, "last acked position")
+			v.awaitLog(watermill.InfoLogLevel, "acked position")
 			v.requireNoErrors()
 			require.OK(t, v.Close())
 
@@ -209,7 +209,7 @@ func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
 
 	v := s.start()
 	v.handle("new")
-	v.awaitLog(watermill.InfoLogLevel, "stops waiting")
+	v.awaitLog(watermill.InfoLogLevel, "takes over")
 	v.requireNoErrors()
 }
 

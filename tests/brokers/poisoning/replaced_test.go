@@ -96,7 +96,7 @@ func TestABareCancellationIsHeldWhileTheDatabaseIsFrozen(t *testing.T) {
 		}
 
 		require.Eventually(t, "an outage or a poison copy", func() bool {
-			return len(s.Log.Warnings("is holding all messages")) > 0 || len(poisoned()) > 0
+			return len(s.Log.Warnings("database-outage")) > 0 || len(poisoned()) > 0
 		})
 		line.Speak()
 

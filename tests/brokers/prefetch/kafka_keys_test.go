@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -132,8 +133,8 @@ func TestAKeyOnTwoPartitionsIsLoggedOnce(t *testing.T) {
 
 			logged := logger.Captured()[watermill.ErrorLogLevel]
 			require.Equal(t, "errors", len(logged), 1)
-			require.Equal(t, "the log names the fix", strings.Contains(logged[0].Msg, "WithOrderingKey"), true)
-			require.Equal(t, "the log names copied metadata", strings.Contains(logged[0].Msg, kafka.MetadataRecordKey), true)
+			require.Equal(t, "the log names the fix", fixture.Matches(logged[0], "WithOrderingKey"), true)
+			require.Equal(t, "the log names copied metadata", fixture.Matches(logged[0], kafka.MetadataRecordKey), true)
 			require.Equal(t, "the log has the key", strings.Contains(fmt.Sprint(logger.Captured()), "alice"), false)
 		})
 	}

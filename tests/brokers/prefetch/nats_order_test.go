@@ -2,7 +2,6 @@ package prefetch_test
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -360,7 +360,7 @@ func TestASecondNATSMember(t *testing.T) {
 			require.Equal(t, "errors", len(logged), c.errors)
 
 			for _, line := range logged {
-				require.ErrorNames(t, errors.New(line.Msg), "WithOrderingKey", "one instance")
+				require.Equal(t, "the line", fixture.Matches(line, "WithOrderingKey", "one instance"), true)
 			}
 		})
 	}

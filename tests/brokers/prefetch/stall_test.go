@@ -56,7 +56,7 @@ func TestAFailingKeyThatFillsTheWindowIsReportedOnce(t *testing.T) {
 				return nil
 			})
 
-			require.Eventually(t, "the warning", func() bool { return log.Count("stops all keys") > 0 })
+			require.Eventually(t, "the warning", func() bool { return log.Count("prefetch-stalled") > 0 })
 
 			runs := w.runsOf("a-0")
 			require.Eventually(t, "further failures", func() bool { return w.runsOf("a-0") > runs+1 })
@@ -65,7 +65,7 @@ func TestAFailingKeyThatFillsTheWindowIsReportedOnce(t *testing.T) {
 			fixed.Store(true)
 			w.awaitDone()
 			w.requireOnce()
-			log.RequireOneWarning(t, "stops all keys", "AddHandler")
+			log.RequireOneWarning(t, "prefetch-stalled", "AddHandler")
 		})
 	}
 }

@@ -30,11 +30,11 @@ func TestAFailureToRecordAnEventAfterItsImplicitCommitIsLogged(t *testing.T) {
 	db.Exec(t, "CREATE TRIGGER "+db.Table("refuse")+" BEFORE UPDATE ON "+db.Table("inbox")+
 		" FOR EACH ROW IF NEW.processed_at IS NOT NULL THEN SIGNAL SQLSTATE '45000'; END IF")
 	require.OK(t, s.Handle("e1", truncateAndSkip))
-	s.Log.RequireOneWarning(t, "could not record an event")
+	s.Log.RequireOneWarning(t, "unrecorded-commit")
 
 	db.Exec(t, "DROP TRIGGER "+db.Table("refuse"))
 	require.OK(t, s.Handle("e1", truncateAndSkip))
 	require.OK(t, s.Handle("e1", truncateAndSkip))
 	require.Equal(t, "calls", calls, 2)
-	s.Log.RequireOneWarning(t, "could not record an event")
+	s.Log.RequireOneWarning(t, "unrecorded-commit")
 }

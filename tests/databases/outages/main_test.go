@@ -111,8 +111,8 @@ func (s *service) effects(t *testing.T) int {
 }
 
 const (
-	away = "cannot reach or write to its database"
-	back = "its database is available again"
+	away = "database-outage"
+	back = "can use its database again"
 )
 
 func publish(t *testing.T, pub message.Publisher, topic string, ids ...string) {

@@ -57,7 +57,7 @@ func TestHangingConnectsOnALimitedPoolPoisonNoEvent(t *testing.T) {
 		order := message.NewMessage("e1", nil)
 		orders <- order
 
-		require.Eventually(t, "a verdict", func() bool { return len(poisoned()) > 0 || s.Log.Count("holding all messages") > 0 })
+		require.Eventually(t, "a verdict", func() bool { return len(poisoned()) > 0 || s.Log.Count("database-outage") > 0 })
 		line.Speak()
 
 		require.Await(t, "the ack", order.Acked())

@@ -100,7 +100,7 @@ func (s *service) serve(ids ...string) {
 	stop := running.Run(s.t, s.router)
 	s.broker.DeliverIDs(s.t, ids...)
 	stop()
-	require.Equal(s.t, "refusals", len(s.log.Warnings("refuses")), 0)
+	require.Equal(s.t, "refusals", len(s.log.Warnings("shared-table")), 0)
 }
 
 // start returns the error of the router's start, or nil once the router runs.
@@ -129,7 +129,7 @@ func (s *service) requireRefusal(err error) {
 	s.t.Helper()
 	require.ErrorNames(s.t, err, `consumer "billing"`, "WithTable", "warnings.md#shared-table")
 
-	logged := s.log.Warnings("refuses")
+	logged := s.log.Warnings("shared-table")
 	require.Equal(s.t, "logged refusals", len(logged), 1)
 	require.Equal(s.t, "the line's name", logged[0].Fields["warning"], any("shared-table"))
 }
@@ -142,7 +142,7 @@ func (s *service) requireNack(id string) {
 	s.broker <- msg
 
 	require.Await(s.t, "the nack", msg.Nacked())
-	require.Equal(s.t, "logged refusals", len(s.log.Warnings("refuses")), 1)
+	require.Equal(s.t, "logged refusals", len(s.log.Warnings("shared-table")), 1)
 }
 
 func requireOrders(t *testing.T, db *testdb.DB, schema string, want ...string) {

@@ -130,10 +130,10 @@ func TestARefusedServiceTakesNothing(t *testing.T) {
 		msg := message.NewMessage("e1", nil)
 		b.broker <- msg
 
-		require.Eventually(t, "the outage", func() bool { return len(b.log.Warnings("holding all messages")) > 0 })
+		require.Eventually(t, "the outage", func() bool { return len(b.log.Warnings("database-outage")) > 0 })
 		plugIn()
 		require.Await(t, "the nack", msg.Nacked())
-		require.Equal(t, "logged refusals", len(b.log.Warnings("refuses")), 1)
+		require.Equal(t, "logged refusals", len(b.log.Warnings("shared-table")), 1)
 	})
 
 	withTenants(t, "its subscriber fetches no stored message", func(t *testing.T, db *testdb.DB) {

@@ -80,7 +80,7 @@ func TestACrashWhilePartitionsAreMade(t *testing.T) {
 		require.OK(t, err)
 
 		event := eventAt(today().Add(day))
-		require.ErrorNames(t, deliver(ib, db, event), "Inbox.Migrate", "owner")
+		require.ErrorNames(t, deliver(ib, db, event), "ib.Migrate", "owner")
 		require.OK(t, db.NewUnmigrated(t, partitioned).Migrate(t.Context()))
 		deliverAll(t, ib, db, event)
 	})

@@ -121,7 +121,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 			kind, name, _ := strings.CutLast(name, " ")
 			err := ib.Migrate(t.Context())
 			require.ErrorNames(t, err, "WithPartitioning", kind, name)
-			require.Equal(t, "it asks for what was just done", strings.Contains(err.Error(), "call Inbox.Migrate"), false)
+			require.Equal(t, "it asks for what was just done", strings.Contains(err.Error(), "call ib.Migrate"), false)
 			require.Equal(t, "partitions", names(t, ib), nil)
 		})
 	}

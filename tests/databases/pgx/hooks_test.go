@@ -426,7 +426,7 @@ func TestAHookThatRejectsATenantNeedsThatTenantAfterTheInbox(t *testing.T) {
 	require.OK(t, handleAs("acme"))
 	require.ErrorIs(t, handleAs("suspended"), errDeclined)
 	require.OK(t, handleAs("globex"))
-	require.Equal(t, "outages", s.Log.Count("cannot reach"), 0)
+	require.Equal(t, "outages", s.Log.Count("database-outage"), 0)
 
 	early, cancel := context.WithCancel(as(t.Context(), "suspended"))
 	held := make(chan error)
@@ -435,7 +435,7 @@ func TestAHookThatRejectsATenantNeedsThatTenantAfterTheInbox(t *testing.T) {
 		held <- fixture.Handle(s.Inbox, message.NewMessageWithContext(early, "early", nil), func(context.Context) error { return nil })
 	}()
 
-	require.Eventually(t, "an early tenant looks like an outage", func() bool { return s.Log.Count("cannot reach") > 0 })
+	require.Eventually(t, "an early tenant looks like an outage", func() bool { return s.Log.Count("database-outage") > 0 })
 	cancel()
 	require.ErrorIs(t, require.Await(t, "the early tenant's event", held), context.Canceled)
 }

@@ -197,6 +197,39 @@ func TestQuickEventsPassAListenerAndTwoSlowHandlers(t *testing.T) {
 	})
 }
 
+func TestAHandlerAnswersTwoWaitingHandlersBesideAListener(t *testing.T) {
+	t.Parallel()
+
+	a, config := newShop(t)
+	a.adopt(t, config)
+	a.listen(t)
+
+	stock, _, err := pgxinbox.New(a.pool, inbox.WithTable(a.DB.Inbox()), inbox.WithLogger(a.Log), fixture.Consumer("stock"))
+	require.OK(t, err)
+
+	var waiting sync.WaitGroup
+
+	waiting.Add(2)
+	handleAll(t, 2, func(_ int, id string) error {
+		return a.Handle(id, func(context.Context) error {
+			waiting.Done()
+			waiting.Wait()
+
+			reply := make(chan error, 1)
+			answer := func(context.Context) error { return nil }
+
+			go func() { reply <- fixture.Handle(stock, message.NewMessage(id, nil), answer) }()
+
+			select {
+			case err := <-reply:
+				return err
+			case <-time.After(4 * time.Second): // a request's timeout, after which Retry would send it again
+				return errors.New("no reply")
+			}
+		})
+	})
+}
+
 func TestEachRequestOnABusyDBPassesThePoolsHook(t *testing.T) {
 	t.Parallel()
 

@@ -26,7 +26,7 @@ func TestOldHeartbeatsAreDeletedAfterTheGrant(t *testing.T) {
 
 	log := fixture.NewLog()
 	stop := fixture.StartUpkeep(t, service.New(t, inbox.WithLogger(log)))
-	require.Eventually(t, "the warning", func() bool { return log.Count("may not delete the heartbeats") > 0 })
+	require.Eventually(t, "the warning", func() bool { return log.Count("undeletable-heartbeats") > 0 })
 
 	grant("GRANT DELETE ON inbox_upkeep TO shop_service")
 	stop() // instead of waiting a minute for the next round
@@ -67,5 +67,5 @@ func TestCollisionsAreLinkedAfterTheGrant(t *testing.T) {
 	grant("GRANT INSERT ON inbox_steps TO shop_service")
 	collideAndErase("after")
 	require.Equal(t, "further dead letters", len(testdb.Dead(t, operator))-len(unlinked), 0)
-	require.Equal(t, "warnings", len(log.Warnings("which event a dead letter collided with")), 1)
+	require.Equal(t, "warnings", len(log.Warnings("unlinked-collision")), 1)
 }

@@ -176,7 +176,7 @@ func TestAServiceThatMayNotUpdateTheUpkeepTable(t *testing.T) {
 		}
 
 		require.Eventually(t, "the log names a problem", func() bool { return len(logger.Errors()) > 0 })
-		logger.RequireOneWarning(t, "handles messages but does no upkeep", "update that table")
+		logger.RequireOneWarning(t, "forbidden-upkeep", "update that table")
 		require.Equal(t, "the fix names the grant", strings.Contains(upkeepFix(), "the privilege to update "), true)
 
 		grant(scripts[1])

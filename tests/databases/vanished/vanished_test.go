@@ -67,7 +67,7 @@ func loseHostAtCommit(t *testing.T, s *service) {
 
 	end := require.Await(t, "the blackout", ended)
 
-	require.EventuallyWithin(t, patience(), "the log line", func() bool { return s.Log.Count("no longer acknowledges") > 0 })
+	require.EventuallyWithin(t, patience(), "the log line", func() bool { return s.Log.Count("vanished-host") > 0 })
 	t.Log("closed after", time.Since(began).Round(time.Second))
 	end()
 

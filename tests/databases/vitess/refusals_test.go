@@ -154,7 +154,7 @@ func TestReleasingALockAfterAWriteIsRefused(t *testing.T) {
 		return err
 	}
 
-	require.ErrorNames(t, handle(), `WithoutWarnings("early-unlock")`)
+	require.ErrorNames(t, handle(), "(early-unlock)")
 	s.requireOnce(t, 0)
 
 	// The refused attempt must not have left its lock behind.

@@ -272,7 +272,7 @@ func TestMigrate(t *testing.T) {
 
 			for _, err := range []error{dryRun, ib.Migrate(t.Context()), ib.Ready(t.Context())} {
 				require.ErrorNames(t, err, "is not an inbox's", "WithTable")
-				require.Equal(t, "advises to migrate", strings.Contains(err.Error(), "Inbox.Migrate"), false)
+				require.Equal(t, "advises to migrate", strings.Contains(err.Error(), "ib.Migrate"), false)
 			}
 
 			require.Equal(t, "tables", tables(t, db), before)

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	sentAtOnce = "publish without its context"
-	joined     = "joined a message without the handler's context"
+	sentAtOnce = "saw a published message"
+	joined     = "joined a message"
 )
 
 // announce publishes as most services do.
@@ -206,8 +206,7 @@ func TestWhichMessagesWithoutTheContextStayRefused(t *testing.T) {
 		s := newService(t, db, fixture.Consumer("billing"))
 		err := s.Handle("e1", func(context.Context) error { return s.events.Publish("later", message.NewMessage("e1", nil)) })
 
-		require.ErrorNames(t, err, "the copy of the handled event at", "messages_test.go:", "give it a new id", "pass msg.Context()",
-			`WithoutWarnings("publish-without-context")`)
+		require.ErrorNames(t, err, "the copy of the handled event at", "messages_test.go:", "a new id", "msg.Context()", "(publish-without-context)")
 		require.Equal(t, "messages", s.sent.list(), nil)
 	})
 
@@ -215,7 +214,7 @@ func TestWhichMessagesWithoutTheContextStayRefused(t *testing.T) {
 		s := newService(t, db, fixture.Consumer("billing"), inbox.WithoutWarnings("write-without-context"))
 		err := s.Handle("e1", func(ctx context.Context) error { return cmp.Or(s.Write(ctx, "charge"), s.announce("paid")) })
 
-		require.ErrorNames(t, err, "the message at", "lacks its handler's context")
+		require.ErrorNames(t, err, "the message at", "lacks the handler's context")
 	})
 
 	testdb.ForEachDialect(t, "none under the waiver", func(t *testing.T, db *testdb.DB) {

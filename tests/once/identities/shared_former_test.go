@@ -92,7 +92,7 @@ func TestFormerIdentityThatSeveralEventsShare(t *testing.T) {
 		s := newService(t, db, wasBilling)
 		s.start(t, "billing", "orders", s.write).DeliverIDs(t, "e1")
 		s.start(t, "shipping", "orders", s.write).DeliverIDs(t, "e1", "e2")
-		s.awaitWarning(t, "former identity", "rename the handler that has the old name")
+		s.awaitWarning(t, "former-name-in-use")
 	})
 
 	// On MySQL, the second copy must not read the placeholder before it waits, or its snapshot lacks what the first has committed.

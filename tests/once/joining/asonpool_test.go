@@ -212,7 +212,7 @@ func TestAStepOfOnce(t *testing.T) {
 
 	withClients(t, testdb.Servers, "is not repeated for a function that may write", func(t *testing.T, s *service, c client) {
 		require.Equal(t, "calls", countCalls(t, s, func(ctx context.Context) error { return c.exec(ctx, "SELECT reverse('a')") }), 1)
-		s.requireWarnings(t, "inside inbox.Once that may write", 1)
+		s.requireWarnings(t, "write-in-once", 1)
 	})
 }
 
@@ -242,7 +242,7 @@ func TestAnImplicitCommit(t *testing.T) {
 			require.Equal(t, "the first attempt fails", errs[0] != nil, true)
 			require.OK(t, errors.Join(errs[1:]...))
 			s.RequireOnce(t, "rebuilt")
-			s.requireWarnings(t, "has lost the rest", 0)
+			s.requireWarnings(t, "lost-after-commit", 0)
 		})
 	}
 

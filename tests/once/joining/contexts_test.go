@@ -220,7 +220,7 @@ func TestOutsideHandlers(t *testing.T) {
 		require.Equal(t, "the same value", s.Inbox.DB() == s.joined, true)
 
 		_, err := inbox.New(s.joined, inbox.SQLite)
-		require.ErrorNames(t, err, "Inbox.DB", "pool")
+		require.ErrorNames(t, err, "ib.DB", "pool")
 
 		require.OK(t, s.joined.Close())
 		require.ErrorNames(t, s.read(t.Context()), "closed")

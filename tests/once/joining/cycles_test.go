@@ -50,7 +50,7 @@ func newWatchedService(t *testing.T, db *testdb.DB, size int, resume time.Durati
 	return newCounterService(t, db, size, opts...)
 }
 
-const blockingWarning = "was waiting while others waited"
+const blockingWarning = "blocking-handler"
 
 // guardedCounter is a repository with a mutex.
 type guardedCounter struct {

@@ -128,7 +128,7 @@ func TestDroppedContext(t *testing.T) {
 				return errorOf(tx.Exec(s.insert(), "in tx"))
 			})
 		}) {
-			require.ErrorNames(t, err, "the write at "+sites[0].Load().(string), "was not sent")
+			require.ErrorNames(t, err, "the write at "+sites[0].Load().(string), "(write-without-context)")
 		}
 
 		want := slices.DeleteFunc([]any{sites[0].Load(), sites[1].Load(), sites[2].Load()}, func(site any) bool { return site == nil })
@@ -153,7 +153,7 @@ func TestDroppedContext(t *testing.T) {
 				errorOf(s.joined.Exec("CREATE TABLE IF NOT EXISTS "+s.Table("archive")+" (id integer)")),
 			)
 		}))
-		s.requireWarnings(t, "write without its context", 2)
+		s.requireWarnings(t, "write-without-context", 2)
 	})
 
 	onPool(t, testdb.All, 5, "correct code is not reported", func(t *testing.T, s *service) {
@@ -191,7 +191,7 @@ func TestDroppedContext(t *testing.T) {
 		require.OK(t, s.handle(t, func(context.Context) error { return concurrently(1, recovering) }))
 		require.OK(t, written)
 		s.RequireOnce(t, "recovered")
-		s.requireWarnings(t, "without its context", 0)
+		s.requireWarnings(t, "lacks the handler's context", 0)
 	})
 
 	onPool(t, testdb.All, 5, "a read is reported once the handler has written", func(t *testing.T, s *service) {
@@ -205,7 +205,7 @@ func TestDroppedContext(t *testing.T) {
 			return cmp.Or(err, s.joined.QueryRow("SELECT n FROM "+s.Table("counter")).Scan(new(int)))
 		})...))
 		require.Equal(t, "call sites", s.reportedSites(), []any{site.Load()})
-		s.requireWarnings(t, "read without its context", 1)
+		s.requireWarnings(t, "read-without-context", 1)
 	})
 
 	for clause, engines := range map[string][]testdb.Engine{
@@ -217,9 +217,9 @@ func TestDroppedContext(t *testing.T) {
 			require.ErrorNames(t, s.handle(t, func(context.Context) error {
 				site = nextLine()
 				return s.joined.QueryRow(s.readCounter(clause)).Scan(new(int))
-			}), "the locking read at", `WithoutWarnings("read-without-context")`)
+			}), "the locking read at", "(read-without-context)")
 			require.Equal(t, "call sites", s.reportedSites(), []any{site})
-			s.Log.RequireWarnings(t, "read without its context")
+			s.Log.RequireWarnings(t, "read-without-context")
 		})
 	}
 
@@ -246,7 +246,7 @@ func TestDroppedContext(t *testing.T) {
 
 			return cmp.Or(s.writeWith(ctx, tx, "unseen"), s.read(dropped))
 		}))
-		s.Log.RequireWarnings(t, "read without its context")
+		s.Log.RequireWarnings(t, "read-without-context")
 	})
 
 	onPool(t, []testdb.Engine{testdb.PQ, testdb.PGX}, 5, "generating an id is no write", func(t *testing.T, s *service) {
@@ -415,7 +415,7 @@ func TestDroppedContextWithPgx(t *testing.T) {
 				write()
 
 				return nil
-			}), "dropped_test.go:", "lacks its handler's context")
+			}), "dropped_test.go:", "lacks the handler's context")
 		}
 
 		s.RequireOnce(t)

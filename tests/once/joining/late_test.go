@@ -20,7 +20,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-const lateStatement = "came after the end of its handler's transaction"
+const lateStatement = "late-statement"
 
 func awaitLateWarning(t *testing.T, s *fixture.Service) {
 	t.Helper()

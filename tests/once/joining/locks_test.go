@@ -83,7 +83,7 @@ func TestASessionLock(t *testing.T) {
 		}
 
 		require.Equal(t, "effects", s.Effects(t), map[string]int{"written": len(s.locks())})
-		s.requireWarnings(t, "cannot keep a lock", 0)
+		s.requireWarnings(t, "early-unlock", 0)
 	})
 
 	withClients(t, testdb.Servers, "survives the rollback of a transaction that releases it", func(t *testing.T, s *service, c client) {
@@ -163,7 +163,7 @@ func TestASessionLock(t *testing.T) {
 			})
 		}
 
-		require.ErrorNames(t, write("SELECT RELEASE_ALL_LOCKS()"), "RELEASE_LOCK(name)", `WithoutWarnings("early-unlock")`)
+		require.ErrorNames(t, write("SELECT RELEASE_ALL_LOCKS()"), "RELEASE_LOCK(name)", "(early-unlock)")
 		s.RequireOnce(t)
 
 		require.OK(t, write("SELECT RELEASE_LOCK(?)", l.key))
@@ -176,7 +176,7 @@ func TestASessionLock(t *testing.T) {
 		require.Equal(t, "free", s.isFreeAfter(t, c, s.locks()[0], func(ctx context.Context) error {
 			return cmp.Or(c.exec(ctx, "SELECT reverse('a')"), c.exec(ctx, "SELECT RELEASE_ALL_LOCKS()"))
 		}), true)
-		s.requireWarnings(t, "cannot keep a lock", 1)
+		s.requireWarnings(t, "early-unlock", 1)
 	})
 
 	on(t, mysql, "that the handler does not hold is not taken", func(t *testing.T, s *service) {

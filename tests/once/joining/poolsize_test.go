@@ -50,7 +50,7 @@ func TestLimitOfDB(t *testing.T) {
 		})...))
 		require.Equal(t, "increments", s.count(t), 24)
 		require.Equal(t, "the pool's own limit", s.Stats().MaxOpenConnections, 8)
-		s.Log.RequireWarnings(t, "SetMaxOpenConns")
+		s.Log.RequireWarnings(t, "limit-on-db")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "applies to a pool without a limit", func(t *testing.T, db *testdb.DB) {
@@ -62,7 +62,7 @@ func TestLimitOfDB(t *testing.T) {
 			require.Equal(t, "the pool's limit", s.Stats().MaxOpenConnections, limit)
 		}
 
-		s.Log.RequireWarnings(t, "SetMaxOpenConns")
+		s.Log.RequireWarnings(t, "limit-on-db")
 	})
 }
 

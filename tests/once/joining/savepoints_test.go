@@ -183,7 +183,7 @@ func TestOwnTransactions(t *testing.T) {
 		}[s.Engine.Dialect]))
 
 		if s.Engine != testdb.SQLite {
-			require.ErrorNames(t, begin(s, sql.LevelSerializable), "Serializable", "WithConsumerTxOptions", "an update of an existing row")
+			require.ErrorNames(t, begin(s, sql.LevelSerializable), "Serializable", "drop the level", "WithConsumerTxOptions", "#set-an-isolation-level")
 		}
 
 		require.OK(t, begin(newService(t, s.DB, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable})), sql.LevelSerializable))
@@ -196,7 +196,7 @@ func TestOwnTransactions(t *testing.T) {
 				s.transact(t.Context(), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "by mistake") }),
 				s.transact(inbox.WithoutTx(ctx), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "on purpose") }),
 			)
-		}), "was begun without the handler's context", "pass msg.Context()")
+		}), "was begun without the handler's context", "pass msg.Context() to BeginTx")
 		s.RequireOnce(t, "on purpose")
 	})
 

@@ -77,7 +77,7 @@ func TestAProcessWithABrokenPublisherLetsAnotherResend(t *testing.T) {
 		sick, healthy := fixture.New(t, db, fixture.Consumer("billing")), fixture.New(t, db, fixture.Consumer("billing"))
 		fixture.NewInvoicing(t, sick.Inbox).LeaveUnsent(t, "stuck")
 		fixture.StartUpkeep(t, sick.Inbox)
-		require.Eventually(t, "a pass has failed", func() bool { return sick.Log.Count("could not publish saved messages") > 0 })
+		require.Eventually(t, "a pass has failed", func() bool { return sick.Log.Count("resend-failed") > 0 })
 
 		working := fixture.NewInvoicing(t, healthy.Inbox)
 		working.Send(t, "new")

@@ -37,7 +37,7 @@ func TestContexts(t *testing.T) {
 		}
 
 		s.broker.require(t, "paid:e1", "paid:e2")
-		s.Log.RequireWarnings(t, "without its context")
+		s.Log.RequireWarnings(t, "publish-without-context")
 	})
 
 	onOneDialect(t, "the broker gets the values of the handler's context, but not its transaction or its end", func(t *testing.T, s *service) {

@@ -53,7 +53,7 @@ func TestRunPublishesWhenNoRedeliveryComes(t *testing.T) {
 		}
 
 		s.broker.require(t, ids...)
-		require.Equal(t, "log lines", s.Log.Count("could not publish saved messages"), 1)
+		require.Equal(t, "log lines", s.Log.Count("resend-failed"), 1)
 	})
 
 	withTiming(t, resendingSoon, "in a process that has the publisher, and does not do the upkeep", func(t *testing.T, s *service) {

@@ -94,7 +94,7 @@ func TestADeadLetterWithAPoisonCopy(t *testing.T) {
 
 		second := nextCopy()
 		require.Equal(t, "the second payload", string(second.Payload), "edited")
-		require.Equal(t, "the service's own collisions", log.Count("payload differs"), 0)
+		require.Equal(t, "the service's own collisions", log.Count("id-collision"), 0)
 
 		collisions := func(consumer string, messages ...*message.Message) (n int) {
 			ib := s.New(t, fixture.Consumer(consumer), inbox.WithHooks(inbox.Hooks{Collision: func(context.Context, inbox.Event) { n++ }}))

@@ -272,7 +272,7 @@ func TestTheRecipeKeepsTheMiddlewaresForOtherHandlers(t *testing.T) {
 
 		require.Equal(t, "calls under Retry and Timeout", withDeadline.Load(), 4)
 		require.Equal(t, "attempts of the inbox", withoutDeadline.Load(), 2)
-		s.Log.RequireWarnings(t, "dead letter")
+		s.Log.RequireWarnings(t, "dead-letter")
 	})
 }
 
@@ -287,7 +287,7 @@ func TestACopyThatIsTooLargeToSave(t *testing.T) {
 		s.orders.Deliver(t, message.NewMessage("1", make([]byte, largest-100)))
 
 		require.Eventually(t, "both lines are logged", func() bool { return len(s.Log.Errors()) >= 2 })
-		s.Log.RequireWarnings(t, "too large to save", "dead letter")
+		s.Log.RequireWarnings(t, "oversize-poison-copy", "dead letter")
 
 		_, err := s.Inbox.Discard(t.Context(), testdb.Dead(t, s.Inbox)[0].Key)
 		require.OK(t, err)
@@ -305,12 +305,12 @@ func TestAWrongPoisonQueueIsRefused(t *testing.T) {
 	require.OK(t, err)
 
 	for fix, option := range map[string]inbox.SubscriberOption{
-		"pass the result of Inbox.Publisher": inbox.WithPoisonQueue(s.broker, "poison"),
-		"<nil>":                              inbox.WithPoisonQueue(nil, "poison"),
-		"without a decorator":                inbox.WithPoisonQueue(decorated, "poison"),
-		"this inbox's Inbox.Publisher":       inbox.WithPoisonQueue(other.events, "poison"),
-		"the topic is empty":                 inbox.WithPoisonQueue(s.events, ""),
-		"choose another topic":               inbox.WithPoisonQueue(s.events, "orders"),
+		"pass the result of ib.Publisher": inbox.WithPoisonQueue(s.broker, "poison"),
+		"<nil>":                           inbox.WithPoisonQueue(nil, "poison"),
+		"without a decorator":             inbox.WithPoisonQueue(decorated, "poison"),
+		"this inbox's ib.Publisher":       inbox.WithPoisonQueue(other.events, "poison"),
+		"the topic is empty":              inbox.WithPoisonQueue(s.events, ""),
+		"choose another topic":            inbox.WithPoisonQueue(s.events, "orders"),
 	} {
 		_, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.orders, decline, option)
 		require.ErrorNames(t, err, "WithPoisonQueue", fix)

@@ -110,7 +110,7 @@ func guideCaughtDuplicate(t *testing.T, s *shop) string {
 }
 
 func guideReadWriteRead(_ *testing.T, s *shop) string {
-	const line = "Inbox repeats a handler and now runs it at this isolation level"
+	const line = "Inbox repeats a handler at this isolation level"
 
 	var opts []inbox.Option
 	if s.follows {

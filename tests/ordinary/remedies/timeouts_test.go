@@ -176,7 +176,7 @@ func (r sqliteRemedy) run(t *testing.T, s *shop) string {
 	err := require.Await(t, "the request's end", answer)
 	if err != nil {
 		require.ErrorNames(t, err, "database is locked")
-		require.Eventually(t, "the warning", func() bool { return s.log.Count("on SQLite move it to Inbox.Subscriber") > 0 })
+		require.Eventually(t, "the warning", func() bool { return s.log.Count("blocking-handler") > 0 })
 
 		return "the request is locked out"
 	}

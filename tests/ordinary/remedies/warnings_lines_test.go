@@ -43,7 +43,7 @@ type sourceChange struct {
 }
 
 func (c sourceChange) run(t *testing.T, s *shop) string {
-	const fix = "add WithFormerIdentity for this consumer, unless new events can reuse old ids"
+	const fix = "Add WithFormerIdentity for this consumer, unless new events can reuse old ids"
 
 	before := newOrder(0)
 	between := newOrder(1)
@@ -137,7 +137,7 @@ func republishBesideAPoisonCopy(t *testing.T, s *shop) string {
 	old.deliver(order)
 	require.Eventually(t, "the poison copy", func() bool { return old.broker.distinct("poison") == 1 })
 	stop()
-	require.Equal(t, "lines that mention the copy", len(old.log.Warnings("from the poison queue")), 1)
+	require.Equal(t, "lines that mention the copy", len(old.log.Warnings("lost-after-ack")), 1)
 
 	s.open()
 	s.start(s.charge)

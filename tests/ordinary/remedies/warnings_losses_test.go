@@ -53,7 +53,7 @@ func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
 		}
 	})
 
-	require.Eventually(t, "the loss is logged", func() bool { return log.Count("lost an event that InTx") > 0 })
+	require.Eventually(t, "the loss is logged", func() bool { return log.Count("lost-before-handler") > 0 })
 	stop()
 	db.RequireOnce(t)
 	db.Exec(t, "DROP FUNCTION "+refuse+" CASCADE")

@@ -101,5 +101,5 @@ func skipSummary(t *testing.T, s *shop) string {
 	s.db.AwaitEmptyQueue(t)
 	require.Equal(t, "poisoned messages", s.broker.distinct("poison"), 0)
 
-	return fmt.Sprintf("%d effects, %d warnings", len(s.db.Effects(t)), len(s.log.Warnings("RecordErrors inside")))
+	return fmt.Sprintf("%d effects, %d warnings", len(s.db.Effects(t)), len(s.log.Warnings("record-errors-inside")))
 }

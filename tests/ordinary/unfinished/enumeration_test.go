@@ -179,7 +179,7 @@ func (r row) compare(t *testing.T, db *testdb.DB, m mode) string {
 		return fmt.Sprintf("lost: %+v, but plain Watermill has %+v", got, plain)
 	case got.poisoned > plain.poisoned, got.mails > max(plain.mails, 1):
 		return fmt.Sprintf("poisoned or repeated: %+v, but plain Watermill has %+v", got, plain)
-	case len(with.log.Warnings("acked or nacked")) > 0:
+	case len(with.log.Warnings("already-acked")) > 0:
 		return fmt.Sprint("a false warning: ", with.log.Errors())
 	}
 

@@ -172,7 +172,7 @@ func TestRefusedOutput(t *testing.T) {
 		s.router.AddHandler(billing, orders, s.subscriber(t), invoices, pub, s.Inbox.Middleware(s.returnInvoice))
 		running.Run(t, s.router)
 		s.broker.DeliverIDs(t, "e1")
-		require.Eventually(t, "the error", func() bool { return strings.Contains(testdb.Unfinished(t, s.Inbox)[0].LastError, "Inbox.Publisher") })
+		require.Eventually(t, "the error", func() bool { return strings.Contains(testdb.Unfinished(t, s.Inbox)[0].LastError, "ib.Publisher") })
 	})
 }
 

@@ -40,9 +40,9 @@ func TestWiringMistakes(t *testing.T) {
 	}
 
 	for warning, wire := range map[string]func(s *station){
-		"use Inbox.Middleware or InTx": func(s *station) { s.outer = ignore("e1", "e2") },
-		"Inbox.Publisher inside InTx":  func(s *station) { s.pub = make(graveyard) },
-		"put all writes into one InTx": func(s *station) {
+		"no-transaction": func(s *station) { s.outer = ignore("e1", "e2") },
+		"unkept-outputs": func(s *station) { s.pub = make(graveyard) },
+		"second-intx": func(s *station) {
 			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 				return nil, inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -329,7 +330,7 @@ func TestNackAfterInTx(t *testing.T) {
 		require.Eventually(t, "the log tells of the middleware", func() bool {
 			lines := logger.Captured()[watermill.ErrorLogLevel]
 
-			return len(lines) == 1 && strings.Contains(lines[0].Msg, "publish through Inbox.Publisher")
+			return len(lines) == 1 && fixture.Matches(lines[0], "late-nack")
 		})
 		db.RequireOnce(t, "e1")
 	}))

@@ -73,7 +73,7 @@ func TestInboxsDB(t *testing.T) {
 				}, order("1"), count(r, charges))
 			})
 			test.Wait()
-			require.ErrorNames(t, errors.New(r.failure), "lacks its handler's context", "joined_test.go:")
+			require.ErrorNames(t, errors.New(r.failure), "lacks the handler's context", "joined_test.go:")
 		})
 	}
 }

@@ -159,7 +159,7 @@ func TestAHandlerThatIsRepeatedAtAnotherIsolationLevel(t *testing.T) {
 		failure := judge(t, db, func(ctx context.Context, r repository, events message.Publisher) error {
 			return inTurn(func() error { return readAfterWrite(ctx, r) }, func() error { return events.Publish("paid", order("receipt")) })
 		}, accepted)
-		require.ErrorNames(t, errors.New(failure), "inboxtest: warning", "the message at", "was rolled back")
+		require.ErrorNames(t, errors.New(failure), "inboxtest: warning", "call_site", "was rolled back")
 	})
 }
 

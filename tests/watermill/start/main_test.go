@@ -4,6 +4,7 @@ package start_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -65,7 +66,9 @@ func (s *service) start(t *testing.T) error {
 // requireRefused fails unless err and one log line refuse the subject, such as `handler "billing"`, under a name.
 func (s *service) requireRefused(t *testing.T, err error, subject, name, fix string) {
 	t.Helper()
-	require.ErrorNames(t, err, subject+" cannot start", fix, `inbox.WithoutWarnings("`+name+`")`, "warnings.md#"+name)
+	require.ErrorNames(t, err, "inbox: "+subject+": ", fix, " ("+name+")")
+	require.ErrorIs(t, err, inbox.ErrRefused)
+	require.Equal(t, "prefixes in "+err.Error(), strings.Count(err.Error(), "inbox: "), 1)
 
 	lines := s.Log.Errors()
 	require.Equal(t, "logged lines", len(lines), 1)

@@ -212,7 +212,7 @@ func TestARefusedRouterStartsNoHandler(t *testing.T) {
 		s.router.AddConsumerHandler(name, "orders", running.NewBroker(), s.charge).AddMiddleware(middleware.InstantAck, s.Inbox.Middleware)
 	}
 
-	require.ErrorNames(t, s.start(t), `handler "billing" cannot start`, `handler "mailer" cannot start`)
+	require.ErrorNames(t, s.start(t), `handler "billing": `, `handler "mailer": `)
 
 	for _, handler := range sound {
 		select {

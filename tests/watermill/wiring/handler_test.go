@@ -3,7 +3,6 @@ package wiring_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -64,7 +63,7 @@ func TestAddHandlerIsSafeInEveryMiddlewareOrder(t *testing.T) {
 		s.awaitOnce(t, ids...)
 
 		for _, warning := range s.Log.Captured()[watermill.ErrorLogLevel] {
-			require.ErrorNames(t, errors.New(warning.Msg), "inbox.FailuresOnly")
+			require.Equal[any](t, "the warning", warning.Fields["warning"], "poison-queue-in-front")
 		}
 	})
 }

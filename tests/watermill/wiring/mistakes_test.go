@@ -53,7 +53,7 @@ func TestRetryInsideTheMiddleware(t *testing.T) {
 		s.deliver(t, "e1", "e1", "e2")
 		s.RequireOnce(t, "e1", "e2")
 		require.Equal(t, "AfterCommit calls", committed.Load(), 2)
-		s.requireOneWarning(t, "add Retry before ib.Middleware")
+		s.requireOneWarning(t, "retry-inside")
 	})
 
 	testdb.ForEachDialect(t, "undoes only its own part of a nested chain", func(t *testing.T, db *testdb.DB) {
@@ -121,7 +121,7 @@ func TestPoisonQueueInsideTheMiddleware(t *testing.T) {
 		}
 
 		s.RequireOnce(t, "e1")
-		s.requireOneWarning(t, "add PoisonQueue before ib.Middleware")
+		s.requireOneWarning(t, "poison-queue-inside")
 	})
 
 	t.Run("does not lose the message by publishing it in the transaction that is rolled back", func(t *testing.T) {
@@ -154,11 +154,11 @@ func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 		opts            []inbox.Option
 		fix             string
 	}{
-		"IgnoreErrors inside":        {inside: middlewares{timeout, ignore}, fix: "add IgnoreErrors before ib.Middleware"},
-		"Retry inside a Timeout":     {inside: middlewares{timeout, retry}, fix: "add Retry before ib.Middleware"},
-		"Deduplicator inside":        {inside: middlewares{deduplicator}, fix: "remove Deduplicator"},
-		"Deduplicator outside":       {outside: middlewares{deduplicator}, fix: "remove Deduplicator"},
-		"InstantAck outside":         {outside: middlewares{middleware.InstantAck}, fix: "remove InstantAck"},
+		"IgnoreErrors inside":        {inside: middlewares{timeout, ignore}, fix: "ignore-errors-inside"},
+		"Retry inside a Timeout":     {inside: middlewares{timeout, retry}, fix: "retry-inside"},
+		"Deduplicator inside":        {inside: middlewares{deduplicator}, fix: "deduplicator"},
+		"Deduplicator outside":       {outside: middlewares{deduplicator}, fix: "deduplicator"},
+		"InstantAck outside":         {outside: middlewares{middleware.InstantAck}, fix: "already-acked"},
 		"an age limit without times": {opts: []inbox.Option{inbox.WithRefuseOlderThan(time.Hour)}, fix: "UUIDv7"},
 	} {
 		t.Run(name, func(t *testing.T) {

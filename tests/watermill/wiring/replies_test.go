@@ -151,7 +151,7 @@ func TestReplies(t *testing.T) {
 
 		s := newService(t)
 		require.OK(t, s.serveRequests(t, requestSetup{plainPublisher: true}, s.charging(0))().Error)
-		s.requireOneWarning(t, "cqrsinbox.Replies")
+		s.requireOneWarning(t, "early-reply")
 	})
 }
 

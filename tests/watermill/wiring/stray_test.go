@@ -97,7 +97,7 @@ func TestStoredMessageWithoutItsContextIsRefused(t *testing.T) {
 			require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 1)
 
 			letter := s.awaitDeadLetter(t, "replaced the message's context")
-			require.Equal(t, "warnings", len(s.Log.Warnings("decorator", "msg.Context()")), 1)
+			require.Equal(t, "warnings", len(s.Log.Warnings("replaced-context", "msg.Context()")), 1)
 			s.fixed.Store(true)
 
 			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
