@@ -12,12 +12,13 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
 func newHandler() (*Handler, *sql.DB) {
 	pool := new(sql.DB)
 
-	return &Handler{DB: &store.DB{Pool: &sqlx.DB{DB: pool}}}, pool
+	return &Handler{DB: &store.DB{Pool: &sqlx.DB{DB: pool}, Gate: gate.Of(pool)}}, pool
 }
 
 func atDepth(depth int, fn func()) {

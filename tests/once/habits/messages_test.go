@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	sentAtOnce = "saw a published message"
+	sentAtOnce = "saw an outgoing message"
 	joined     = "joined a message"
 )
 
