@@ -204,7 +204,6 @@ func (c *Consumer) observe() (s ConsumerState) {
 	s.Subscribed = len(c.subscriptions) > 0
 	s.Unsubscribed = c.hasSubscribed && len(c.subscriptions) == 0
 	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
-	s.isSeveralEvents = c.streak.isSeveralEvents(s.Counts)
 
 	if s.isOneStoredEvent && c.streak.isFailing(s.Counts) {
 		s.RetriedEventID = identity.Printable(c.streak.eventID)

@@ -49,11 +49,6 @@ func (s *streak) isFailing(totals Counts) bool {
 // isOneEvent reports whether the attempts at one event account for all failures of the streak.
 func (s *streak) isOneEvent(totals Counts) bool { return totals.Failed-s.before.Failed <= s.attempts }
 
-// isSeveralEvents reports whether the streak has no success, and failures that one event does not account for.
-func (s *streak) isSeveralEvents(totals Counts) bool {
-	return s.isFailing(totals) && totals.Failed-s.before.Failed > max(s.attempts, 1)
-}
-
 // IsRetryingOneEvent reports whether a single stored event has caused the failures since the last success.
 func (s ConsumerState) IsRetryingOneEvent() bool {
 	return s.Subscribed && s.FirstFailure != 0 && s.FirstFailure == s.LastFailure

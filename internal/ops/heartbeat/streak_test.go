@@ -59,38 +59,3 @@ func TestRetriesOfOneStoredEventAreNoStreak(t *testing.T) {
 		}
 	}
 }
-
-func TestAHeartbeatReportsThatSeveralEventsHaveFailed(t *testing.T) {
-	t.Parallel()
-
-	// Letters are events that fail, "+" is a success, and a space is a heartbeat.
-	for steps, want := range map[string]bool{
-		"ab": true, "a b": true, "+ab": true, "ab  ": true,
-		"a": false, "aa a": false, "ab+": false, "ab +a": false, "a+b": false,
-	} {
-		var (
-			c     Consumer
-			state ConsumerState
-		)
-
-		for i, attempts := range strings.Split(steps, " ") {
-			for _, event := range attempts {
-				c.Begin(string(event), false, new(QueueTime)).End()
-
-				if event == '+' {
-					c.Succeeded.Add(1)
-				} else {
-					c.Failed.Add(1)
-				}
-			}
-
-			next := c.observe()
-			next.follow(state, ago(time.Duration(10-i)*time.Second))
-			state = next
-		}
-
-		if got := state.SeveralFailedSince != 0; got != want {
-			t.Errorf("%q: got %t, want %t", steps, got, want)
-		}
-	}
-}

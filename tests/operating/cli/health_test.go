@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -225,4 +226,49 @@ func TestASubscriberThatIsNotReady(t *testing.T) {
 
 	require.ErrorNames(t, s.ib.MarkConsumer(t.Context(), "billing", "gone", inbox.Attribution{}), fmt.Sprintf("%q is not a mark", "gone"))
 	require.ErrorIs(t, s.ib.MarkConsumer(t.Context(), "", inbox.MarkRetired, inbox.Attribution{}), inbox.ErrNoConsumer)
+}
+
+func TestEventsThatFailInOneReplicaAndSucceedInAnother(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, pgxAndSQLite, "raise no alarm", func(t *testing.T, db *testdb.DB) {
+		const tolerance = 500 * time.Millisecond
+
+		db.SetTiming(t, beatFast)
+
+		failing, working := newStation(t, db), newStation(t, db)
+		working.broken = false
+		fail := failing.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("busy") })
+
+		for _, id := range []string{"e1", "e2"} {
+			_, err := fail(message.NewMessage(id, nil))
+			require.ErrorNames(t, err, "busy")
+			working.deliver(t, id)
+		}
+
+		hasReported := func(when func(c inbox.ProcessConsumer) time.Time) bool {
+			health, err := working.ib.Health(t.Context(), tolerance)
+			require.OK(t, err)
+
+			return slices.ContainsFunc(health.Processes, func(p inbox.Process) bool {
+				return slices.ContainsFunc(p.Consumers, func(c inbox.ProcessConsumer) bool {
+					return !when(c).IsZero() && p.LastHeartbeat.Sub(when(c)) > tolerance
+				})
+			})
+		}
+
+		// The failures get the time of their heartbeat, which follows the heartbeat with the successes.
+		fixture.StartUpkeep(t, working.ib)
+		require.Eventually(t, "the successes", func() bool {
+			return hasReported(func(c inbox.ProcessConsumer) time.Time { return c.LastSuccess })
+		})
+
+		fixture.StartUpkeep(t, failing.ib)
+		require.Eventually(t, "the failures", func() bool {
+			return hasReported(func(c inbox.ProcessConsumer) time.Time { return c.LastFailure })
+		})
+
+		status, _ := working.run(t, done, "status", "--fail-if-stale", tolerance.String())
+		requireHas(t, status, "healthy")
+	})
 }
