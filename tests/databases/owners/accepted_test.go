@@ -2,9 +2,11 @@ package owners_test
 
 import (
 	"net/url"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -188,16 +190,41 @@ func TestAHandlerOutsideTheInboxHasNoOwner(t *testing.T) {
 	}
 }
 
-func TestAProgramThatHasMovedKeepsItsRetention(t *testing.T) {
+func TestAnotherProgramWithTheSameConsumer(t *testing.T) {
 	t.Parallel()
 
-	withTenants(t, "for a quiet consumer", func(t *testing.T, db *testdb.DB) {
+	// start returns a service with a retention, beside an old record that another program keeps for ever.
+	start := func(t *testing.T, db *testdb.DB) *service {
+		t.Helper()
+
 		newService(t, db, "a").wired().serve("e1")
 		db.Exec(t, `UPDATE public.inbox_upkeep SET last_error = REPLACE(last_error, '"program":"', '"program":"old/') WHERE duty = 'consumer billing'`)
 		db.Exec(t, "DELETE FROM public.inbox_upkeep WHERE duty NOT LIKE 'consumer %'")
 		db.Exec(t, "UPDATE public.inbox SET received_at = received_at - interval '3 hours', processed_at = processed_at - interval '3 hours'")
 
+		return newService(t, db, "a", inbox.WithRetention(time.Hour)).wired()
+	}
+
+	const oldRecords = "SELECT count(*) FROM public.inbox WHERE event_id = 'e1'"
+
+	withTenants(t, "does not delete the records that are kept for ever", func(t *testing.T, db *testdb.DB) {
+		s := start(t, db)
+		running.Run(t, s.router)
+
+		require.Eventually(t, "a purge", func() bool {
+			return db.Int(t, "SELECT count(*) FROM public.inbox_upkeep WHERE duty = 'purge' AND succeeded_at IS NOT NULL") == 1
+		})
+		require.Equal(t, "old records", db.Int(t, oldRecords), 1)
+		require.Eventually(t, "the log says why", func() bool {
+			return slices.ContainsFunc(s.log.Errors(), func(m watermill.CapturedMessage) bool { return m.Fields["warning"] == "kept-rows" })
+		})
+	})
+
+	withTenants(t, "applies its retention after its first message", func(t *testing.T, db *testdb.DB) {
+		start(t, db).serve("e2")
+		db.Exec(t, "DELETE FROM public.inbox_upkeep WHERE duty NOT LIKE 'consumer %'") // the next purge is due
+
 		running.Run(t, newService(t, db, "a", inbox.WithRetention(time.Hour)).wired().router)
-		require.Eventually(t, "the purge", func() bool { return db.Int(t, "SELECT count(*) FROM public.inbox") == 0 })
+		require.Eventually(t, "the purge", func() bool { return db.Int(t, oldRecords) == 0 })
 	})
 }
