@@ -18,15 +18,15 @@ func (a *app) doctor() *cobra.Command {
 		Use:   "doctor",
 		Short: "Report what endangers the guarantees, and how to fix it",
 		Long: `Report what endangers the guarantees, and how to fix it: settings that lose
-commits, missing privileges, row-level security that breaks backups, a missing
-retention or upkeep, stored messages that no process serves, and consumers that
+commits, missing privileges, row-level security that breaks backups, a stopped
+or failing upkeep, stored messages that no process serves, and consumers that
 are not working.
 
 Use the service's DSN: the command checks the settings of the connected role,
 and would advise granting write privileges even to a read-only role.
 The command changes nothing. Its exit code is 1 if it finds a problem. Hints on
-performance and on an outbox's order go to the standard error, and do not change
-the exit code.`,
+a missing retention, on performance and on an outbox's order go to the standard
+error, and do not change the exit code.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.waits.isCheck.Store(true)

@@ -50,9 +50,9 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 		}
 	}
 
-	d.reportHints(ctx)
+	d.reportHints(ctx, findings)
 
-	return findings, failure
+	return slices.DeleteFunc(findings, isHint), failure
 }
 
 // privileges is the name of the finding about missing privileges. Package schema uses the same name.

@@ -32,11 +32,19 @@ func WithHints(ctx context.Context, report func(name, text string)) context.Cont
 	return context.WithValue(ctx, hintsKey{}, report)
 }
 
-// reportHints reports the hints, if ctx comes from WithHints.
-func (d Doctor) reportHints(ctx context.Context) {
+func isHint(f Finding) bool { return f.Name == missingRetention }
+
+// reportHints reports the hints among the results of the checks, and further hints, if ctx comes from WithHints.
+func (d Doctor) reportHints(ctx context.Context, results []Finding) {
 	report, ok := ctx.Value(hintsKey{}).(func(name, text string))
 	if !ok {
 		return
+	}
+
+	for _, f := range results {
+		if isHint(f) {
+			report(f.Name, f.Problem+"; "+f.Fix)
+		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)

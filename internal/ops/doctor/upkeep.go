@@ -19,6 +19,10 @@ const (
 	purgeSilence = 90 * 24 * time.Hour
 )
 
+// missingRetention is the name of a finding that [Doctor.Check] reports as a hint: keeping records for ever endangers no
+// guarantee.
+const missingRetention = "retention"
+
 // checkUpkeep reads the passes that the upkeep has recorded for its duties (its periodic tasks), and judges them.
 func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
 	return store.Query(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) {
@@ -60,7 +64,7 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 	switch {
 	case !hasRetention:
 		findings = append(findings, Finding{
-			Name:    "retention",
+			Name:    missingRetention,
 			Problem: "no process applies a retention, so the tables grow without limit",
 			Fix: "set WithRetention to longer than any redelivery can take, and add ib.Plugin to every router, " +
 				"or start `go ib.Run(ctx)`",

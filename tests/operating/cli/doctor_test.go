@@ -10,10 +10,12 @@ import (
 	"time"
 
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -25,6 +27,8 @@ func TestDoctor(t *testing.T) {
 		requireLine(t, complaint, "inbox migrate")
 
 		s := newStation(t, db)
+		db.Exec(t, "INSERT INTO "+db.Table("inbox_upkeep")+" (duty, failed_at, last_error) VALUES ('purge', "+nowIn(db)+", 'disk full')")
+
 		text, complaint := s.run(t, negative, "doctor")
 		requireLine(t, complaint, "problems found")
 
@@ -42,7 +46,7 @@ func TestDoctor(t *testing.T) {
 			names = append(names, f["name"])
 		}
 
-		require.Equal(t, "the missing retention is found", slices.Contains(names, "retention"), true)
+		require.Equal(t, "the failing purge is found", slices.Contains(names, "upkeep"), true)
 
 		ignore := "--ignore=" + strings.Join(names, ",")
 		text, _ = s.run(t, done, "doctor", ignore)
@@ -50,6 +54,40 @@ func TestDoctor(t *testing.T) {
 
 		objects, _ = s.run(t, done, "doctor", ignore, "--json")
 		require.Equal(t, "JSON without findings", objects, "")
+	})
+}
+
+// nowIn returns the current time as SQL for the upkeep table.
+func nowIn(db *testdb.DB) string {
+	if db.Engine.Dialect == inbox.SQLite {
+		return "unixepoch() * 1000"
+	}
+
+	return "now()"
+}
+
+func TestDoctorsHintAtAMissingRetention(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "leaves the exit code at 0 for the README's diff", func(t *testing.T, db *testdb.DB) {
+		// The test servers trade durability for speed.
+		const unsafeServer = "--ignore=fsync,full_page_writes,synchronous_commit,synchronous,journal_mode," +
+			"innodb_doublewrite,innodb_flush_log_at_trx_commit,sync_binlog"
+
+		s := &station{DB: db, ib: db.New(t)}
+		router, orders := running.NewRouter(t), running.NewBroker()
+		router.AddPlugin(s.ib.Plugin)
+		router.AddMiddleware(s.ib.Middleware)
+		router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error { return nil })
+		running.Run(t, router)
+		orders.DeliverIDs(t, "e1")
+
+		text, hints := s.run(t, done, "doctor", unsafeServer)
+		requireLine(t, text, "No problems")
+		requireLine(t, hints, "Hint (retention)", "WithRetention")
+
+		_, hints = s.run(t, done, "doctor", unsafeServer, "--ignore=retention")
+		require.Equal(t, "hints", hints, "")
 	})
 }
 

@@ -23,13 +23,13 @@ func TestCheckOfPostgres(t *testing.T) {
 	t.Parallel()
 
 	unsafe := start(t, testdb.PQ, servers.NewPostgres(t.TempDir(), "fsync=off", "full_page_writes=off"))
-	requireNames(t, unsafe.New(t), "fsync", "full_page_writes", "retention")
+	requireNames(t, unsafe.New(t), "fsync", "full_page_writes")
 
 	db := start(t, testdb.PGX, servers.NewPostgres(t.TempDir(), "fsync=on"))
 	ib := db.New(t)
-	requireNames(t, ib, "retention")
-	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=local"), "retention")
-	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=off"), "retention", "synchronous_commit")
+	requireNames(t, ib)
+	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=local"))
+	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=off"), "synchronous_commit")
 
 	db.Exec(t, "CREATE ROLE billing LOGIN")
 	service := connect(t, db, strings.Replace(db.DSN, "postgres@", "billing@", 1))
@@ -38,7 +38,7 @@ func TestCheckOfPostgres(t *testing.T) {
 	db.Exec(t, "GRANT SELECT, INSERT ON ALL TABLES IN SCHEMA "+db.Schema+" TO billing")
 	requireFinding(t, service, "privileges", "UPDATE", "DELETE", "GRANT")
 	db.Exec(t, "GRANT UPDATE, DELETE ON ALL TABLES IN SCHEMA "+db.Schema+" TO billing")
-	requireNames(t, service, "retention")
+	requireNames(t, service)
 
 	db.Exec(t, "ALTER TABLE "+db.Table("inbox_payloads")+" SET UNLOGGED, ENABLE ROW LEVEL SECURITY")
 	requireFinding(t, ib, "unlogged-tables", "inbox_payloads")
@@ -51,12 +51,12 @@ func TestCheckOfMySQL(t *testing.T) {
 	db := start(t, testdb.MySQL, servers.NewMariaDB(t.TempDir(), "--log-bin=binlog", "--sync-binlog=0", "--innodb-doublewrite=OFF"))
 	ib := db.New(t)
 	db.Exec(t, "CREATE TABLE charges (id integer) ENGINE = MyISAM")
-	requireNames(t, ib, "innodb_doublewrite", "innodb_flush_log_at_trx_commit", "retention", "storage-engine", "sync_binlog")
+	requireNames(t, ib, "innodb_doublewrite", "innodb_flush_log_at_trx_commit", "storage-engine", "sync_binlog")
 	requireFinding(t, ib, "storage-engine", "charges")
 
 	db.Exec(t, "SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 1")
 	db.Exec(t, "ALTER TABLE charges ENGINE = InnoDB")
-	requireNames(t, ib, "innodb_doublewrite", "retention")
+	requireNames(t, ib, "innodb_doublewrite")
 	require.Equal(t, "on a default server", check(t, testdb.Open(t, testdb.MySQL).New(t))["innodb_doublewrite"], "")
 
 	dsn := strings.Replace(db.DSN, "root@", "billing@", 1)
@@ -67,5 +67,5 @@ func TestCheckOfMySQL(t *testing.T) {
 	db.Exec(t, "GRANT SELECT ON "+db.Schema+".* TO billing@localhost")
 	requireFinding(t, connect(t, db, dsn), "privileges", "UPDATE", "DELETE")
 	db.Exec(t, "GRANT UPDATE, DELETE ON "+db.Schema+".* TO billing@localhost")
-	requireNames(t, connect(t, db, dsn), "innodb_doublewrite", "retention")
+	requireNames(t, connect(t, db, dsn), "innodb_doublewrite")
 }

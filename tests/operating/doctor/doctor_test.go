@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -42,6 +43,16 @@ func check(t *testing.T, ib *inbox.Inbox) map[string]string {
 	}
 
 	return texts
+}
+
+// hintsOf returns the names of the hints that inbox doctor prints.
+func hintsOf(t *testing.T, ib *inbox.Inbox) (names []string) {
+	t.Helper()
+
+	_, err := ib.Check(bridge.WithHints(t.Context(), func(name, _ string) { names = append(names, name) }))
+	require.OK(t, err)
+
+	return names
 }
 
 func requireFinding(t *testing.T, ib *inbox.Inbox, name string, words ...string) {
@@ -71,8 +82,8 @@ func TestCheckOfSQLite(t *testing.T) {
 	t.Parallel()
 
 	db := testdb.Reopen(t, testdb.SQLite, "file:"+filepath.Join(t.TempDir(), "shop.db"), "main")
-	requireNames(t, db.New(t), "retention")
-	requireNames(t, connect(t, db, db.DSN+"?_pragma=synchronous(normal)&_pragma=journal_mode(memory)"), "journal_mode", "retention", "synchronous")
+	requireNames(t, db.New(t))
+	requireNames(t, connect(t, db, db.DSN+"?_pragma=synchronous(normal)&_pragma=journal_mode(memory)"), "journal_mode", "synchronous")
 }
 
 // opaque is a connector whose connections hide those of the driver.
@@ -113,16 +124,17 @@ func TestCheck(t *testing.T) {
 		requireFinding(t, ib, "driver", "hiddenConn", "Unwrap")
 	})
 
-	testdb.ForEach(t, engines, "finds a missing retention until a process applies it", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, engines, "finds a retention without an upkeep until a process applies it", func(t *testing.T, db *testdb.DB) {
 		operator, service := db.New(t), db.New(t, inbox.WithRetention(24*time.Hour))
-		requireFinding(t, operator, "retention", "WithRetention")
+		require.Equal(t, "a missing retention", check(t, operator)["retention"], "")
+		require.Equal(t, "its hint", hintsOf(t, operator), []string{"retention"})
 		requireFinding(t, service, "upkeep", "ib.Run")
 
 		stopped := make(chan error, 1)
 		go func() { stopped <- service.Run(t.Context()) }()
 		t.Cleanup(func() { require.OK(t, <-stopped) })
 
-		require.Eventually(t, "both findings are gone", func() bool { return check(t, operator)["retention"]+check(t, service)["upkeep"] == "" })
+		require.Eventually(t, "the hint and the finding are gone", func() bool { return hintsOf(t, operator) == nil && check(t, service)["upkeep"] == "" })
 	})
 
 	testdb.ForEach(t, engines, "finds stored messages until a process serves them", func(t *testing.T, db *testdb.DB) {
