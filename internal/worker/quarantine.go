@@ -92,10 +92,7 @@ func (s *subscription) dispatchOne(b *backlog) *delivery {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(s.life.messages, s.host.DB.Timing.Statement)
-	defer cancel()
-
-	deliveries, _ := s.fetch(ctx, b, new(cursor), 1) // the next regular fetch reports a lasting error
+	deliveries, _ := s.fetch(b, new(cursor), 1) // the next regular fetch reports a lasting error
 	if len(deliveries) == 0 {
 		return nil
 	}

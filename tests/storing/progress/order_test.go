@@ -2,9 +2,11 @@ package progress_test
 
 import (
 	"crypto/rand"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -113,6 +115,45 @@ func TestASlowLink(t *testing.T) {
 		serve(t, db, inbox.WithLease(lease), inbox.WithConcurrency(len(ids)))
 
 		direct.AwaitEffects(t, ids...)
+	})
+
+	testdb.ForEach(t, engines, "delivers a message whose fetch outlasts its lease", func(t *testing.T, direct *testdb.DB) {
+		storeBacklog(t, direct, ofSize(1<<20, []string{"large"})...)
+
+		db, cable := direct.ThroughWire(t)
+		cable.Delay(2 * delay)
+		s := serve(t, db, inbox.WithLease(time.Second))
+
+		direct.AwaitOnce(t, "large")
+		require.Equal(t, "calls", len(s.handled), 1)
+	})
+
+	testdb.ForEach(t, engines, "delivers a message whose fetch outlasts the limit of a statement", func(t *testing.T, direct *testdb.DB) {
+		storeBacklog(t, direct, ofSize(2<<20, []string{"large"})...)
+
+		db, cable := direct.ThroughWire(t)
+		db.SetDuration(t, "Statement", time.Second)
+		cable.Delay(delay)
+		s := serve(t, db, inbox.WithLease(time.Minute))
+
+		direct.AwaitOnce(t, "large")
+		require.Equal(t, "calls", len(s.handled), 1)
+	})
+
+	testdb.ForEach(t, engines, "logs a message that is too large for the longest fetch", func(t *testing.T, direct *testdb.DB) {
+		storeBacklog(t, direct, ofSize(8<<20, []string{"large"})...)
+
+		db, cable := direct.ThroughWire(t)
+		db.SetDuration(t, "Statement", 250*time.Millisecond)
+		cable.Delay(delay)
+		s := serve(t, db, inbox.WithLease(time.Minute))
+
+		require.Eventually(t, "the line", func() bool {
+			return slices.ContainsFunc(s.Log.Errors(), func(m watermill.CapturedMessage) bool { return m.Fields["warning"] == "lease-failed" })
+		})
+
+		cable.Delay(0)
+		direct.AwaitOnce(t, "large")
 	})
 
 	testdb.ForEach(t, engines, "gets smaller batches to store", func(t *testing.T, direct *testdb.DB) {
