@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -43,12 +42,14 @@ func CutLetterID(id string) (eventID string, ok bool) {
 }
 
 // FindLetters returns the keys of the stored letters of each name, which is an event's id or key. The event need not be
-// on record. No index finds these letters, so FindLetters reads the entries of all stored messages.
+// on record. No index finds these letters, so the database tests the id of every stored message.
 func (o *Operator) FindLetters(ctx context.Context, names []string) (map[string][]identity.Key, error) {
 	wanted := indexNames(names)
 	letters := make(map[string][]identity.Key)
 
-	candidates, err := o.letterCandidates(ctx)
+	candidates, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]identity.Key, error) {
+		return o.LetterCandidates(ctx, tx)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -106,28 +107,6 @@ func indexNames(names []string) nameIndex {
 	}
 
 	return index
-}
-
-// letterCandidates returns the keys of the stored messages whose ids have a letter's form, or are cut off in the table.
-func (o *Operator) letterCandidates(ctx context.Context) (keys []identity.Key, err error) {
-	const brief = true
-
-	// Workers move a message through the listings in this order, so they cannot move it past the search.
-	for _, l := range []Listing{Unprocessed, Unpublished, DeadLetters} {
-		err := o.Each(ctx, l, store.Position{}, brief, func(e Entry) bool {
-			_, hasForm := CutLetterID(e.Event.ID)
-			if hasForm || strings.HasSuffix(e.Event.ID, "…") {
-				keys = append(keys, e.Key)
-			}
-
-			return true
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	return withoutRepeats(keys), nil
 }
 
 // collidedEvent returns the event with which the entry has collided, if the entry is a letter.
