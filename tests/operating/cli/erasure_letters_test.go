@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -173,5 +174,88 @@ func TestErasureFindsTheLettersOfAPurgedEvent(t *testing.T) {
 		dead := testdb.Dead(t, s.ib)
 		require.Equal(t, "dead letters", len(dead), 2)
 		require.Equal(t, "their keys", []inbox.Key{dead[0].Key, dead[1].Key}, []inbox.Key{other, inbox.KeyOf(lookalike)})
+	})
+}
+
+func TestErasureBesideABacklog(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "fetches none of its entries", func(t *testing.T, db *testdb.DB) {
+		const (
+			backlog = 2000
+			id      = "0b9f2c1e-5d43-4a7b-9c11-7e2f8a6d4b30" // may also be a key
+		)
+
+		s := newLettersStation(t, db)
+		letter := s.orphan(t, "billing", id, "paid")
+		s.orphan(t, "billing", "e2", "paid")
+
+		wired, line := db.ThroughWire(t)
+		cost := func(name string) int64 {
+			before := line.Received.Load()
+			(&station{DB: wired}).run(t, done, "erase", name, "--yes")
+
+			return line.Received.Load() - before
+		}
+
+		alone := cost("e2")
+
+		require.OK(t, s.ib.Pause(t.Context(), "refunder"))
+
+		orders := running.NewBroker()
+		sub, err := s.ib.Subscriber("refunder", orders)
+		running.CloseLater(t, sub, err)
+
+		_, err = sub.Subscribe(t.Context(), "refunds")
+		require.OK(t, err)
+
+		var messages []*message.Message
+		for _, id := range running.Numbered("r%d", backlog) {
+			messages = append(messages, message.NewMessage(id, nil))
+		}
+
+		orders.Deliver(t, messages...)
+
+		if added := cost(id) - alone; added > 8*backlog { // half of the backlog's keys
+			t.Errorf("the backlog costs %d bytes", added)
+		}
+
+		require.Equal(t, "the letter is erased", s.entry(t, letter).Erasure != nil, true)
+	})
+}
+
+func TestAnErasuresResult(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, allDialects, "names the other consumers that still hold the id", func(t *testing.T, db *testdb.DB) {
+		s := newLettersStation(t, db)
+		keyIn := func(consumer, id string) inbox.Key {
+			return inbox.KeyOf(inbox.Event{Consumer: consumer, Source: "orders", ID: id})
+		}
+
+		for _, id := range []string{"e1", uuid.Must(uuid.NewV7()).String(), strings.Repeat("x", 300)} {
+			for consumer, broker := range s.brokers {
+				broker.Deliver(t, message.NewMessage(id, []byte("bad")))
+				s.await(t, keyIn(consumer, id), inbox.StateDead)
+			}
+
+			result, _ := s.run(t, done, "erase", keyIn("billing", id).String(), "--yes")
+			requireHas(t, result, "1 erased\n", `consumer "mailer"`, keyIn("mailer", id).String())
+
+			result, _ = s.run(t, done, "erase", id, "--consumer", "billing", "--yes", "--json")
+			requireLine(t, result, `"erased":1`, `"consumer":"mailer"`, keyIn("mailer", id).String())
+
+			result, _ = s.run(t, done, "erase", keyIn("mailer", id).String(), "--yes")
+			require.Equal(t, "the result of the last erasure", result, "1 erased\n")
+		}
+	})
+
+	testdb.ForEach(t, pgxAndSQLite, "names another consumer's letter, if both events are purged", func(t *testing.T, db *testdb.DB) {
+		s := newLettersStation(t, db)
+		s.orphan(t, "billing", "e1", "paid")
+		other := s.orphan(t, "mailer", "e1", "paid")
+
+		result, _ := s.run(t, done, "erase", "e1", "--consumer", "billing", "--yes")
+		requireHas(t, result, "1 erased\n", `consumer "mailer"`, other.String())
 	})
 }
