@@ -231,7 +231,7 @@ func TestAStaleRetryLeavesADeadLetter(t *testing.T) {
 func TestAConsumerWhoseEventsHaveAllFailedIsFailing(t *testing.T) {
 	t.Parallel()
 
-	address, ctx := startShop(t, "burst"), open(t)
+	address, ctx := startShop(t, "failing"), open(t)
 
 	visit(ctx, t, address, "Show the errors")
 	expectText(ctx, t, ".consumers", "failing")

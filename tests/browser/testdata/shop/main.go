@@ -47,11 +47,13 @@ var scenes = map[string]func(s shop){
 		s.deliver("billing", "order-3", "reject", inbox.StateDead)
 		s.deliver("billing", "order-4", "publish", inbox.StateWaiting)
 	},
-	// All events are dead letters within one heartbeat.
-	"burst": func(s shop) {
-		for i := range 12 {
+	// All 12 events become dead letters. The last event arrives after the minute for which failures are normal.
+	"failing": func(s shop) {
+		for i := range 11 {
 			s.deliver("billing", fmt.Sprint("order-", i), "reject", inbox.StateDead)
 		}
+
+		time.AfterFunc(68*time.Second, func() { s.deliver("billing", "order-11", "reject", inbox.StateDead) })
 	},
 }
 
