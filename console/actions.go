@@ -22,18 +22,18 @@ type guardedAction struct {
 
 // actions maps the last element of a form's path to its action.
 var actions = map[string]guardedAction{
-	"requeue":        {mayChange, requeueOrDiscard(requeued, requeue)},
-	"discard":        {mayChange, requeueOrDiscard(discarded, resolveAs(inbox.ResolutionDiscarded))},
+	"requeue":        {mayChange, decide(requeued, requeue)},
+	"discard":        {mayChange, decide(discarded, resolveAs(inbox.ResolutionDiscarded))},
 	"pause":          {mayChange, changeConsumer((*console).pause)},
 	"resume":         {mayChange, changeConsumer((*console).resume)},
 	"retire":         {mayChange, changeConsumer(markAs(inbox.MarkRetired))},
 	"scale-to-zero":  {mayChange, changeConsumer(markAs(inbox.MarkScalesToZero))},
 	"unmark":         {mayChange, changeConsumer(markAs(inbox.MarkNone))},
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
-	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
-	"erase":          {mayErase, cancelOrErase(erased, erase)},
+	"cancel":         {mayCancel, decide(cancelled, resolveAs(inbox.ResolutionCancelled))},
+	"erase":          {mayErase, decide(erased, erase)},
 
-	"requeue-collisions": {mayChange, requeueOrDiscard(requeued, requeueCollisions)},
+	"requeue-collisions": {mayChange, decide(requeued, requeueCollisions)},
 }
 
 // runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.
@@ -98,16 +98,11 @@ const (
 	erased    = "erased"
 )
 
-// secondClick is for a form that finds its events changed. Behind a load balancer, the two requests of a double click
-// may reach different processes.
-const secondClick = "If you clicked twice, the first click may have made the change. " +
-	"Read the event's history before you repeat anything by hand."
-
 // doneText describes the result of the previous action, which the redirect has put into the query string.
 func doneText(r *http.Request) string {
 	for _, done := range []string{requeued, discarded, edited, cancelled, erased} {
 		n, err := strconv.ParseInt(r.FormValue(done), 10, 64)
-		if err != nil || n < 0 {
+		if err != nil || n <= 0 {
 			continue
 		}
 
@@ -115,12 +110,7 @@ func doneText(r *http.Request) string {
 			done = "edited and requeued"
 		}
 
-		if n == 0 {
-			return fmt.Sprintf("Nothing was %s by this request: the state has changed since you opened the page. %s",
-				done, secondClick)
-		}
-
-		return events(n) + " " + done + "."
+		return events(n) + " " + done + "." + holdersText(r.URL.Query())
 	}
 
 	return ""

@@ -107,7 +107,10 @@ func TestAMarkEndsTheAlarmOfAStoppedConsumer(t *testing.T) {
 	requireHas(t, s.expect(t, http.StatusOK, "retire", form), ">retired<", "by &lt;ann&gt;: &lt;b&gt;replaced")
 	requireLacks(t, s.page(t, ""), `class="alarms"`)
 
+	outdated := s.form(t, path, "unmark")
+
 	requireHas(t, s.click(t, path, "scale-to-zero"), ">idle<", "Marked as scaling to zero")
+	requireHas(t, s.expect(t, http.StatusConflict, "unmark", outdated), `href="`+path+`"`)
 	requireLacks(t, s.page(t, ""), `class="alarms"`)
 
 	requireHas(t, s.click(t, path, "unmark"), ">down<", `class="alarms"`)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/watermill-inbox/inbox"
@@ -84,8 +85,10 @@ func (c *console) entryByKey(ctx context.Context, text string) (inbox.Entry, err
 		return e, err
 	}
 
-	return inbox.Entry{}, problem{http.StatusNotFound, "Not on record", "No event has this key."}
+	return inbox.Entry{Key: key}, errNotOnRecord
 }
+
+var errNotOnRecord = problem{http.StatusNotFound, "Not on record", "No event has this key."}
 
 // editObstacle returns why a text area would hide or alter part of a payload, or "" if the payload survives it byte for
 // byte.
@@ -157,7 +160,7 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", &refusedEdit{p}
 	}
 
-	return eventURLAfterAction(key, edited, 1), nil
+	return eventURLAfterAction(key, url.Values{edited: {"1"}}), nil
 }
 
 // saveEdit requeues a dead letter with the text of p, and adds to p what it learns about the dead letter. It refuses if
@@ -169,7 +172,7 @@ func (c *console) saveEdit(r *http.Request, p *editPage) error {
 	}
 
 	e, err := c.entryByKey(r.Context(), p.Key.String())
-	if err != nil {
+	if err != nil && !errors.Is(err, errNotOnRecord) {
 		return err
 	}
 
@@ -177,7 +180,7 @@ func (c *console) saveEdit(r *http.Request, p *editPage) error {
 	p.Entry = e
 
 	if p.Outdated {
-		return errOutdated
+		return errChanged
 	}
 
 	if isHandled(e) {
@@ -205,7 +208,7 @@ func (c *console) saveEdit(r *http.Request, p *editPage) error {
 	if errors.Is(err, inbox.ErrChanged) {
 		p.Outdated = true
 
-		return errOutdated
+		return errChanged
 	}
 
 	return err
@@ -215,13 +218,7 @@ func notSaved(why string) problem {
 	return problem{http.StatusUnprocessableEntity, "Not saved", why + "."}
 }
 
-var (
-	errOutdated = problem{
-		http.StatusConflict, "The event has changed since you opened this form",
-		"this request has saved nothing. " + secondClick,
-	}
-	errHandled = problem{
-		http.StatusConflict, "This event cannot be edited",
-		"Its handler has succeeded, and only its messages are unpublished. Requeue the event to publish them again.",
-	}
-)
+var errHandled = problem{
+	http.StatusConflict, "This event cannot be edited",
+	"Its handler has succeeded, and only its messages are unpublished. Requeue the event to publish them again.",
+}

@@ -3,10 +3,8 @@ package console_test
 import (
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -71,9 +69,8 @@ func TestUnpublishedMessagesAreShownAndDiscarded(t *testing.T) {
 		t.Errorf("a reader's form has the status %d", status)
 	}
 
-	ofDeadLetter := url.Values{"key": {key}, "until": {strconv.FormatInt(time.Now().UnixMicro(), 10)}}
-	if status, _, _ := s.request(t, http.MethodPost, "discard", ofDeadLetter, mayChange.Clone()); status != http.StatusConflict {
-		t.Errorf("a form from the time when the event was a dead letter has the status %d", status)
+	if status, _, _ := s.request(t, http.MethodPost, "discard", url.Values{"keys": {key}}, mayChange.Clone()); status != http.StatusConflict {
+		t.Errorf("a form without the event's state has the status %d", status)
 	}
 
 	if page := s.click(t, "event?id=e1", "discard"); !strings.Contains(page, "1 event discarded") {

@@ -37,7 +37,13 @@ func TestEachDestructiveActionNeedsItsOwnPermission(t *testing.T) {
 			}
 
 			before := s.entry(t, c.key).State
-			s.expect(t, status, c.action, s.editForm(t, c.key, "new"))
+			form := s.editForm(t, c.key, "new")
+
+			if allowed && c.action != "requeue-edited" {
+				form = s.form(t, "event?id="+c.key.String(), c.action)
+			}
+
+			s.expect(t, status, c.action, form)
 
 			if changed, shown := s.entry(t, c.key).State != before, strings.Contains(page, c.button); changed != allowed || shown != allowed {
 				t.Errorf("%s with the permission for %q: changed %t, button shown %t", c.action, granted, changed, shown)

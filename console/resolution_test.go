@@ -17,15 +17,16 @@ func TestAnEventThatWasGivenUpIsNotGreen(t *testing.T) {
 	s := open(t, console.WithAuthorizeErase(everybody), console.WithUser(func(*http.Request) string { return "<ann>" }))
 	s.fail(t, "billing", true, errors.New("card declined"), "e1")
 
-	key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+	form := s.form(t, "event?id=e1", "discard")
+	form.Set("reason", strings.Repeat("x", inbox.MaxReason+1))
+	s.expect(t, http.StatusBadRequest, "discard", form)
 
-	s.expect(t, http.StatusBadRequest, "discard", url.Values{"key": {key}, "reason": {strings.Repeat("x", inbox.MaxReason+1)}})
-
-	page := s.expect(t, http.StatusOK, "discard", url.Values{"key": {key}, "reason": {"paid <b>in cash"}})
+	form.Set("reason", "paid <b>in cash")
+	page := s.expect(t, http.StatusOK, "discard", form)
 	requireHas(t, page, `"state resolved">discarded`, "by &lt;ann&gt;", "paid &lt;b&gt;in cash", "card declined")
 	requireLacks(t, page, "state processed", `class="good"`)
 
-	page = s.expect(t, http.StatusOK, "erase", url.Values{"key": {key}})
+	page = s.click(t, "event?id=e1", "erase")
 	requireHas(t, page, `"state resolved">discarded`, "<b>erased</b>")
 	requireLacks(t, page, "card declined")
 }

@@ -13,17 +13,18 @@ import (
 // finds the change already made, so it must answer with the result of the first.
 //
 // Each rendered form has a random field "submission". Requests are the same if all their fields are equal, so a user
-// can still correct a form and send it again. Another process does not know the result, and finds that the events have
-// changed, see doneText.
+// can still correct a form and send it again. A result is kept only until its page has been shown. After that, and in
+// another process, the request finds that the state has changed.
 type submissions struct {
 	mu      sync.Mutex
 	results map[submissionID]func() (next string, err error)
+	pages   map[submissionID]string // the URL that reports each successful submission
 }
 
 // submissionID is the hash of a request's path and fields.
 type submissionID [sha256.Size]byte
 
-// resultLifetime is how long the result of a successful submission is kept.
+// resultLifetime is how long the result of a successful submission is kept if its page is not shown.
 const resultLifetime = time.Minute
 
 // runOnce calls run, unless the same request is running or has just succeeded. It then returns that request's result.
@@ -40,7 +41,7 @@ func (s *submissions) runOnce(r *http.Request, run func() (next string, err erro
 		if err != nil {
 			s.forget(id) // the user may try again
 		} else {
-			time.AfterFunc(resultLifetime, func() { s.forget(id) })
+			s.keepUntilShown(id, next)
 		}
 
 		return next, err
@@ -61,9 +62,31 @@ func (s *submissions) register(id submissionID, run func() (string, error)) func
 	return s.results[id]
 }
 
+func (s *submissions) keepUntilShown(id submissionID, page string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.pages[id] = page
+
+	time.AfterFunc(resultLifetime, func() { s.forget(id) })
+}
+
+// forgetShown forgets the results that the page with this relative URL reports.
+func (s *submissions) forgetShown(page string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for id, next := range s.pages {
+		if next == page {
+			delete(s.results, id)
+		}
+	}
+}
+
 func (s *submissions) forget(id submissionID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	delete(s.results, id)
+	delete(s.pages, id)
 }

@@ -22,6 +22,9 @@ type survey struct {
 // allConsumers stands in for a consumer's name where a page covers every consumer.
 const allConsumers = ""
 
+// defaultTolerance makes Inbox.Health use its default.
+const defaultTolerance = 0
+
 // survey reads what is needed to show the consumer with this name, or allConsumers.
 func (c *console) survey(ctx context.Context, name string) (survey, error) {
 	s := survey{minutes: make(map[string][]inbox.ActivityMinute), rates: make(map[string]inbox.Rate)}
@@ -45,8 +48,6 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 	if name == allConsumers || outcomesOf(s.minutes[name]).IsZero() {
 		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}
-
-	const defaultTolerance = 0
 
 	s.Health, err = c.ib.Health(ctx, defaultTolerance)
 
@@ -80,6 +81,15 @@ func (s survey) unprocessed() (n int64) {
 	return n
 }
 
+// deadLetters counts the dead letters of all consumers, including collision letters.
+func (s survey) deadLetters() (n int64) {
+	for _, stored := range s.Stats.Consumers {
+		n += stored.Dead + stored.Collisions
+	}
+
+	return n
+}
+
 func (s survey) consumer(name string) consumer {
 	c := consumer{
 		ConsumerHealth: inbox.ConsumerHealth{Consumer: name, State: inbox.HealthUnknown, CanPause: true},
@@ -89,6 +99,7 @@ func (s survey) consumer(name string) consumer {
 
 		HasFailingEvents: len(failingEventsOf(name, s.Processes)) > 0,
 		HasLargeBacklog:  s.unprocessed() > maxRead,
+		HasManyLetters:   s.deadLetters() > maxRead,
 	}
 
 	i := slices.IndexFunc(s.Consumers, func(h inbox.ConsumerHealth) bool { return h.Consumer == name })
@@ -123,11 +134,13 @@ type consumer struct {
 	// HasLargeBacklog reports that all consumers together have so many unprocessed events that a search may take
 	// seconds. The consumer's page then does not list its retries.
 	HasLargeBacklog bool
+	// HasManyLetters reports that all consumers together have more dead letters than the consumer's page reads.
+	HasManyLetters bool
 }
 
-// HasErrors reports whether the consumer has failed events that a page can show.
+// HasErrors reports whether the consumer has failed events that its page can show.
 func (c consumer) HasErrors() bool {
-	return c.HasFailingEvents || c.Stored.Waiting > 0 || c.Stored.Dead > 0
+	return c.HasFailingEvents || c.Stored.Waiting > 0 || (c.Stored.Dead > 0 && !c.HasManyLetters)
 }
 
 // Unprocessed counts the stored events that are neither processed nor dead.

@@ -88,13 +88,13 @@ func TestAStaleFormLeavesAnotherPause(t *testing.T) {
 	pause(ann, "bank is down")
 	waitForText(ann, t, "Pause set")
 	pause(bob, "deployment")
-	waitForText(bob, t, "already paused", "bank is down")
+	followRefusal(bob, t, "has changed", "bank is down")
 
 	do(bob, t, chromedp.Navigate(page), chromedp.Click(`[action=resume] button`))
 	pause(bob, "wrong prices")
 	waitForText(bob, t, "Pause set")
 	do(ann, t, chromedp.Click(`[action=resume] button`))
-	waitForText(ann, t, "paused again", "wrong prices")
+	followRefusal(ann, t, "has changed", "wrong prices")
 }
 
 func TestNoReasonIsTypedOnAPageThatRefreshes(t *testing.T) {

@@ -221,7 +221,7 @@ func TestAStaleRetryLeavesADeadLetter(t *testing.T) {
 	waitForText(bob, t, "dead-lettered")
 
 	do(ann, t, chromedp.Click("[action=requeue] button"), chromedp.WaitVisible(".done, .empty"))
-	expectText(ann, t, "#main", "The event has failed again")
+	expectText(ann, t, "#main", "The state has changed")
 
 	do(ann, t, chromedp.Navigate(page))
 	expectText(ann, t, ".states", "dead")
@@ -242,6 +242,7 @@ func TestAConsumerWhoseEventsHaveAllFailedIsFailing(t *testing.T) {
 	waitForText(ctx, t, "12 events discarded.")
 
 	do(ctx, t, chromedp.Navigate(address))
-	expectText(ctx, t, ".alarms", "No error is on record")
-	expectNoText(ctx, t, ".alarms", "Show the errors")
+	expectText(ctx, t, ".alarms", "No failed event is stored")
+	do(ctx, t, chromedp.Click(".alarms a.cause"))
+	waitForText(ctx, t, "12 matches", "card declined")
 }

@@ -126,3 +126,11 @@ func TestPause(t *testing.T) {
 		}
 	})
 }
+
+// keysField returns the field of a page's first form that has its events and their state, encoded for a request.
+func keysField(page string) string {
+	_, value, _ := strings.Cut(page, `name="keys" value="`)
+	value, _, _ = strings.Cut(value, `"`)
+
+	return "keys=" + strings.ReplaceAll(value, " ", "+")
+}

@@ -344,7 +344,8 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 			requireHas(t, send(http.MethodGet, path, "").Body.String(), `value="`+keyOf("e1"), "repeats its steps")
 		}
 
-		requireHas(t, send(http.MethodPost, "/erase", "key="+keyOf("e1")).Header().Get("Location"), "erased=1")
+		form := keysField(send(http.MethodGet, "/search?payload=receipt", "").Body.String())
+		requireHas(t, send(http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
 		requireLacks(t, s.dump(t), "receipt")
 	})
 }

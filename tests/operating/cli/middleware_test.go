@@ -128,7 +128,7 @@ func TestTheConsoleFindsAnEventThatFailsUnderTheMiddleware(t *testing.T) {
 	requireHas(t, search("timeout"), "No event matches")
 	requireHas(t, search("declined"), ">e1</a>", `name="keys" value="`+keyOf("e1"))
 
-	erasure := httptest.NewRequest(http.MethodPost, "/erase", strings.NewReader("keys="+keyOf("e1")))
+	erasure := httptest.NewRequest(http.MethodPost, "/erase", strings.NewReader(keysField(search("declined"))))
 	erasure.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 
 	response := httptest.NewRecorder()

@@ -248,8 +248,12 @@ func TestTheConsoleBehindALoginRecordsTheUser(t *testing.T) {
 		pages.ServeHTTP(w, r)
 	})
 
+	opening, page := httptest.NewRequest(http.MethodGet, "/inbox/event?id="+s.key, nil), httptest.NewRecorder()
+	opening.SetBasicAuth("ann", "")
+	mux.ServeHTTP(page, opening)
+
 	for user, want := range map[string]int{"": http.StatusUnauthorized, "bob": http.StatusForbidden, "ann": http.StatusSeeOther} {
-		request := httptest.NewRequest(http.MethodPost, "/inbox/discard", strings.NewReader("key="+s.key))
+		request := httptest.NewRequest(http.MethodPost, "/inbox/discard", strings.NewReader(keysField(page.Body.String())))
 		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		request.SetBasicAuth(user, "")
 

@@ -231,7 +231,7 @@ func TestTheConsoleAnswers(t *testing.T) {
 
 		i.begin()
 
-		form := "consumer=billing&payload=a&key=" + keyOf("e1") + "&id=" + keyOf("e1")
+		form := "consumer=billing&payload=a&key=" + keyOf("e1") + "&keys=" + keyOf("e1") + "&id=" + keyOf("e1")
 		ctx := timing.WithPatience(t.Context(), 10*time.Millisecond)
 
 		for method, names := range map[string]string{

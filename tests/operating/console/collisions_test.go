@@ -46,7 +46,7 @@ func TestCollisionLettersHaveTheirOwnButton(t *testing.T) {
 		}
 
 		form := formOf(get(s, "dead"), "requeue-collisions")
-		submit(t, s, "requeue", form)
+		submitOutdated(t, s, "requeue", form)
 		require.Equal(t, "letters after an ordinary requeue", len(s.deadIDs(t)), 1)
 
 		submit(t, s, "requeue-collisions", form)

@@ -64,15 +64,31 @@ func formOf(page, action string) url.Values {
 	return fields
 }
 
-// submit sends a form, and returns the URL of the next page, which has the number of changed events.
-func submit(t *testing.T, handler http.Handler, action string, fields url.Values) string {
-	t.Helper()
-
+func post(handler http.Handler, action string, fields url.Values) *httptest.ResponseRecorder {
 	request := httptest.NewRequest(http.MethodPost, "/"+action, strings.NewReader(fields.Encode()))
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 
 	response := httptest.NewRecorder()
 	handler.ServeHTTP(response, request)
+
+	return response
+}
+
+// submitOutdated sends a form that must be refused, and returns the keys of the events to which the refusal links.
+func submitOutdated(t *testing.T, handler http.Handler, action string, fields url.Values) []string {
+	t.Helper()
+
+	response := post(handler, action, fields)
+	require.Equal(t, "status", response.Code, http.StatusConflict)
+
+	return findAll(response.Body.String(), `href="event\?id=([^"]+)"`)
+}
+
+// submit sends a form, and returns the URL of the next page, which has the number of changed events.
+func submit(t *testing.T, handler http.Handler, action string, fields url.Values) string {
+	t.Helper()
+
+	response := post(handler, action, fields)
 	require.Equal(t, "status", response.Code, http.StatusSeeOther)
 
 	return response.Header().Get("Location")

@@ -69,7 +69,7 @@ func TestErasingErrorsSparesAnEventThatHasCommittedSince(t *testing.T) {
 
 	isFixed.Store(true)
 	deliver()
-	submit(t, site, "erase", formOf(page, "erase"))
+	submitOutdated(t, site, "erase", formOf(page, "erase"))
 	require.Equal(t, "events with waiting outputs", db.Count(t, "inbox_outputs"), 1)
 }
 

@@ -1,5 +1,5 @@
 // Command shop serves a console with the situation that its flag -scene names. It has the flag -listen and the first
-// line of _examples/console.
+// line of _examples/console. A request for /publish?id=ID&payload=PAYLOAD sends a message to the consumer billing.
 package main
 
 import (
@@ -47,6 +47,12 @@ var scenes = map[string]func(s shop){
 		s.deliver("billing", "order-3", "reject", inbox.StateDead)
 		s.deliver("billing", "order-4", "publish", inbox.StateWaiting)
 	},
+	// order-1 is a dead letter that fails again when it is requeued.
+	"declined": func(s shop) {
+		s.deliver("billing", "order-1", "fail", inbox.StateWaiting)
+		must(s.ib.Requeue(s.ctx, inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "billing", ID: "order-1"})))
+		s.deliver("billing", "order-1", "fail", inbox.StateDead)
+	},
 	// All events are dead letters within one heartbeat.
 	"burst": func(s shop) {
 		for i := range 12 {
@@ -89,7 +95,13 @@ func main() {
 	listener := must(net.Listen("tcp", *listen))
 	fmt.Printf("Open http://%s/\n", listener.Addr())
 
-	go func() { check(http.Serve(listener, pages)) }()
+	mux := http.NewServeMux()
+	mux.Handle("/", pages)
+	mux.HandleFunc("/publish", func(_ http.ResponseWriter, r *http.Request) {
+		check(s.broker.Publish("billing", message.NewMessage(r.FormValue("id"), []byte(r.FormValue("payload")))))
+	})
+
+	go func() { check(http.Serve(listener, mux)) }()
 
 	<-ctx.Done()
 }
@@ -105,6 +117,10 @@ func (s shop) run() {
 			return inbox.Reject(msg.Context(), errors.New("card declined"))
 		case "publish":
 			return invoices.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+		case "slow":
+			<-s.ctx.Done()
+
+			return nil
 		default:
 			return nil
 		}

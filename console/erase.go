@@ -1,0 +1,163 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// erase is the decision that erases events and their collision letters. Unlike Inbox.Erase, it also counts the
+// unrecorded events.
+func erase(c *console, r *http.Request, shown []inbox.Entry, result url.Values) (int64, error) {
+	if err := c.checkErasure(r, shown); err != nil {
+		return 0, err
+	}
+
+	unrecorded, err := c.countUnrecorded(r.Context(), keysOf(shown))
+	if err != nil {
+		return 0, err
+	}
+
+	n, err := resolveAs(inbox.ResolutionErased)(c, r, shown, result)
+	if errors.Is(err, inbox.ErrInFlight) { // a worker has leased a message after the check
+		return 0, inHandler(n+unrecorded, keysOf(shown))
+	}
+
+	if err != nil {
+		return 0, err
+	}
+
+	result[heldBy], err = c.findOtherHolders(r.Context(), shown)
+	if err != nil {
+		result.Set(holdersUnknown, "1")
+	}
+
+	return n + unrecorded, nil
+}
+
+// checkErasure returns a conflict if the events' collision letters differ from those in the form. It also refuses while
+// a handler has an event or a letter: Inbox.Erase would wait, and then delete an outcome that no page has shown.
+func (c *console) checkErasure(r *http.Request, shown []inbox.Entry) error {
+	letters, err := c.findCollisions(r.Context(), r, shown...)
+	if err != nil {
+		return err
+	}
+
+	// Of several events, the letter's own page tells which event it belongs to.
+	toReview := func(causes []inbox.Key) []inbox.Key {
+		if len(shown) == 1 {
+			return keysOf(shown)
+		}
+
+		return causes
+	}
+
+	if changed := changedKeys(r.PostFormValue("letters"), letters); len(changed) > 0 {
+		return conflict{problem: errChanged, Events: toReview(changed)}
+	}
+
+	leased := slices.DeleteFunc(slices.Concat(shown, letters), func(e inbox.Entry) bool {
+		return e.State != inbox.StateLeased
+	})
+	if len(leased) > 0 {
+		return inHandler(0, toReview(keysOf(leased)))
+	}
+
+	return nil
+}
+
+func inHandler(erased int64, keys []inbox.Key) conflict {
+	text := "Nothing was erased."
+	if erased > 0 {
+		text = "Only " + events(erased) + " could be erased."
+	}
+
+	text += " Try again when the handler has returned."
+
+	return conflict{
+		problem: problem{http.StatusConflict, "An event or its collision letter is in a handler", text},
+		Events:  keys,
+	}
+}
+
+// These query parameters tell the page after an erasure which other consumers hold the ids, and that there may be more.
+const (
+	heldBy         = "held"
+	holdersUnknown = "unsearched"
+)
+
+// findOtherHolders returns the other consumers that have an event with the id of an erased event, and have not erased
+// it. After scanTimeout, it returns an error with the consumers that it has found so far.
+func (c *console) findOtherHolders(ctx context.Context, erased []inbox.Entry) (consumers []string, err error) {
+	scan, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+
+	for _, e := range erased {
+		if e.Event.ID == "" {
+			continue
+		}
+
+		for other, err := range c.ib.Entries(scan, inbox.Filter{EventID: e.Event.ID, Brief: true}) {
+			if err != nil {
+				return consumers, err
+			}
+
+			name := other.Event.Consumer
+			isOther := name != bridge.Printable(e.Event.Consumer)
+
+			if isOther && other.Erasure == nil && !slices.Contains(consumers, name) {
+				consumers = append(consumers, name)
+			}
+		}
+	}
+
+	return consumers, nil
+}
+
+// holdersText describes the result of findOtherHolders, from the query string.
+func holdersText(query url.Values) (text string) {
+	if consumers := query[heldBy]; len(consumers) > 0 {
+		text = fmt.Sprintf(" Other consumers still hold the same id: %s.", strings.Join(consumers, ", "))
+	}
+
+	if query.Has(holdersUnknown) {
+		text += " The search for other consumers with the same id did not finish."
+	}
+
+	return text
+}
+
+// countUnrecorded counts the keys that have no record, but results of Once or an error in a heartbeat.
+func (c *console) countUnrecorded(ctx context.Context, keys []inbox.Key) (int64, error) {
+	withResults, err := bridge.FindUnrecorded(ctx, c.ib, keys...)
+	if err != nil {
+		return 0, err
+	}
+
+	unrecorded := make(map[inbox.Key]bool)
+	for _, key := range withResults {
+		unrecorded[key] = true
+	}
+
+	processes, _ := c.ib.Processes(ctx) // the erasure reports unreadable heartbeats
+
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			if key := keyOfFailing(e); slices.Contains(keys, key) {
+				unrecorded[key] = true
+			}
+		}
+	}
+
+	recorded, err := c.entriesByKey(ctx, slices.Collect(maps.Keys(unrecorded))...)
+
+	return int64(len(unrecorded) - len(recorded)), err
+}
