@@ -27,7 +27,8 @@ func TestTheButtonsOnTwoPagesOfDeadLetters(t *testing.T) {
 	waitForText(first, t, "1,050 events discarded.", "150 in total")
 
 	do(second, t, discardAll)
-	waitForText(second, t, "has changed nothing", "150 in total")
+	waitForText(second, t, "has changed nothing")
+	visit(second, t, address+"dead", "150 in total")
 
 	do(third, t, chromedp.Click("[action=requeue] button"))
 	waitForText(third, t, "150 events requeued.", "No dead letters")
