@@ -25,9 +25,11 @@ var (
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
 	// ErrRefused matches the error with which the inbox refuses a mistake that would lose events or repeat their effects,
-	// at the start or in an attempt. The error's text ends with the name of an entry in docs/warnings.md. It matches all
-	// refusals that [WithoutWarnings] can waive, and also shared-table and own-copy. It does not match [ErrNoEventID],
+	// at the start or in an attempt. The error's text ends with the name of its entry in the manual. It matches all
+	// [refusals] that [WithoutWarnings] can waive, and also shared-table and own-copy. It does not match [ErrNoEventID],
 	// [ErrTooOld], a late statement, a misplaced [InTx] or a BeginTx with a stricter isolation level.
+	//
+	// [refusals]: https://github.com/watermill-inbox/inbox/blob/main/docs/warnings.md#refusals
 	ErrRefused = advice.ErrRefused
 
 	// ErrInFlight is returned when another transaction is still processing the same event after the connection's lock
