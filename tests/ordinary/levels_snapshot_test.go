@@ -62,6 +62,7 @@ func TestLevelsWhenRepeatableReadIsSet(t *testing.T) {
 	t.Parallel()
 
 	const (
+		condition      = "every read that must be current uses FOR UPDATE"
 		changeReadRows = "UPDATE {movements} SET amount = 20"
 	)
 

@@ -108,7 +108,7 @@ type finding struct {
 // heartbeat has reported its consumers.
 func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 	for _, c := range h.Consumers {
-		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
+		fix := "see https://github.com/watermill-inbox/inbox/blob/main/docs/troubleshooting.md#is-a-consumer-working"
 		if c.State == inbox.HealthDown {
 			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, "+
 				"or inbox mark %[1]s scales-to-zero", bridge.ShellArgument(c.Consumer))

@@ -115,7 +115,7 @@ func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consume
 	}
 }
 
-const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler"
+const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need ib.AddHandler"
 
 func (a *app) resume() *cobra.Command {
 	return &cobra.Command{

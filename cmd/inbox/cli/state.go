@@ -71,5 +71,5 @@ func describeBlockage(e inbox.Entry) string {
 // whyUnpublished returns the last error or, if there is none, explains why messages can wait without an error.
 func whyUnpublished(lastError string) string {
 	return cmp.Or(lastError, "no error: the process stopped before it published the messages or recorded the result; "+
-		"a redelivery, or Inbox.Plugin on the consumer's router, publishes them")
+		"a redelivery, or ib.Plugin on the consumer's router, publishes them")
 }

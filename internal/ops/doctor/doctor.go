@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -126,7 +127,7 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 	return []Finding{{
 		Name:    "driver",
 		Problem: "the database driver or its version is unknown: " + weakness,
-		Fix:     "use a driver from docs/supported.md, or give the wrapper's connection a method Unwrap() driver.Conn",
+		Fix:     advice.UnknownDriver.Clause() + "; see " + advice.Link(advice.UnknownDriver.Name),
 	}}, nil
 }
 

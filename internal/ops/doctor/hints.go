@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -74,7 +75,7 @@ func (d Doctor) hintAtOutboxOrder(ctx context.Context, report func(name, text st
 	}
 
 	report("outbox-order", fmt.Sprintf("a handler's messages can overtake earlier messages in these tables of "+
-		"watermill-sql: %s; add the trigger from \"The order of an outbox\" in docs/databases.md",
+		"watermill-sql: %s; add the trigger from "+advice.ManualURL+"databases.md#the-order-of-an-outbox",
 		strings.Join(tables, ", ")))
 }
 
@@ -89,7 +90,8 @@ func (d Doctor) hintAtRandomIDs(ctx context.Context, report func(name, text stri
 	sources = sources[:min(len(sources), maxNamedSources)]
 
 	report("random-ids", fmt.Sprintf("the table is large, and most new events have ids without a time "+
-		"(sources include %s), which costs extra disk reads and writes; see \"Time-ordered ids\" in docs/identity.md",
+		"(sources include %s), which costs extra disk reads and writes; see "+
+		advice.ManualURL+"identity.md#time-ordered-ids",
 		strings.Join(sources, ", ")))
 }
 

@@ -96,7 +96,7 @@ func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 
 	table := d.DB.Tables.Side("upkeep")
 	grant := fmt.Sprintf("if the service uses this role, grant it the privilege to update %s, "+
-		"which Inbox.Plugin and Inbox.Run need; otherwise ", table)
+		"which ib.Plugin and ib.Run need; otherwise ", table)
 
 	for i := range findings {
 		findings[i].Fix = grant + findings[i].Fix

@@ -118,7 +118,7 @@ func TestBorrowedMessage(t *testing.T) {
 			return nil, failure
 		}, first)
 		require.ErrorIs(t, err, failure)
-		require.Equal(t, "reports", len(logger.Warnings("lost")), 1)
+		require.Equal(t, "reports", len(logger.Warnings("lost-after-ack")), 1)
 
 		recovered(func() {
 			second := delivery("e2")
@@ -127,7 +127,7 @@ func TestBorrowedMessage(t *testing.T) {
 				panic("oops")
 			}, second)
 		})
-		require.Equal(t, "reports", len(logger.Warnings("lost")), 2)
+		require.Equal(t, "reports", len(logger.Warnings("lost-after-ack")), 2)
 	})
 }
 
@@ -140,7 +140,7 @@ func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 
 		_, err := deliver(ib, middleware.InstantAck(w.handle), delivery("e1"))
 		require.OK(t, err)
-		require.Equal(t, "warnings", len(logger.Warnings("before its commit")), 0)
+		require.Equal(t, "warnings", len(logger.Warnings("early-ack")), 0)
 
 		for _, id := range []string{"e2", "e3"} {
 			original := delivery(id)
@@ -152,7 +152,7 @@ func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 			require.OK(t, err)
 		}
 
-		require.Equal(t, "warnings", len(logger.Warnings("before its commit")), 1)
+		require.Equal(t, "warnings", len(logger.Warnings("early-ack")), 1)
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 }

@@ -51,7 +51,7 @@ func TestConflicts(t *testing.T) {
 		require.Equal(t, "conflicts", len(conflicts(t, db)), 0)
 
 		renamed := deploy(t, db, "invoicing", "orders")
-		renamed.awaitWarning(t, `"billing"`, "WithFormerIdentity", "a guess")
+		renamed.awaitWarning(t, `"billing"`, "WithFormerIdentity", "suspects")
 		require.Equal(t, "the warning's name", renamed.Log.Errors()[0].Fields["warning"], any("renamed-consumer"))
 
 		deploy(t, db, "invoicing", "orders") // the next replica keeps the finding

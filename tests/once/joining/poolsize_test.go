@@ -121,7 +121,10 @@ func TestFullPool(t *testing.T) {
 
 			return nil
 		})...))
-		require.ErrorNames(t, s.Log.Warnings("slow handler")[0].Err, "the pool of 3", "SetMaxOpenConns")
+
+		line := s.Log.Warnings("slow handler")[0]
+		require.Equal[any](t, "the pool's size", line.Fields["pool_size"], 3)
+		require.Equal(t, "the line names the remedy", fixture.Matches(line, "SetMaxOpenConns"), true)
 	})
 }
 

@@ -153,7 +153,7 @@ func TestSlowHandler(t *testing.T) {
 			return cmp.Or(s.write(ctx, "before"), callSlowService(), s.write(ctx, "after"))
 		}))
 		require.Equal(t, "calls", calls, 1)
-		s.requireWarnings(t, "is keeping a transaction", 1)
+		s.requireWarnings(t, "slow-handler", 1)
 	})
 
 	testdb.ForEach(t, testdb.Servers, "with TxFromContext is repeated at most once per consumer", func(t *testing.T, db *testdb.DB) {
@@ -173,7 +173,7 @@ func TestSlowHandler(t *testing.T) {
 
 		if db.Engine == testdb.PGX {
 			require.Equal(t, "calls", calls, 2)
-			s.requireWarnings(t, "is keeping a transaction", 1)
+			s.requireWarnings(t, "slow-handler", 1)
 		} else {
 			require.Equal(t, "calls", calls, 3)
 			s.requireWarnings(t, "cannot ping", 1)

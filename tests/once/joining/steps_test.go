@@ -73,7 +73,7 @@ func TestOnceBehindALockOfItsHandler(t *testing.T) {
 		require.OK(t, deliver(t, s, chargeAndLock(t, s, &calls, nil)))
 		require.Equal(t, "calls", calls, 1)
 		s.RequireOnce(t, "receipt")
-		s.Log.RequireOneWarning(t, "result of a step", "rolls back")
+		s.Log.RequireOneWarning(t, "slow-step")
 	}
 
 	testdb.ForEach(t, testdb.Servers, "saves its result after the rollback", func(t *testing.T, db *testdb.DB) {
@@ -94,7 +94,7 @@ func TestOnceBehindALockOfItsHandler(t *testing.T) {
 
 		require.OK(t, deliver(t, s, chargeAndLock(t, s, &calls, nil)))
 		db.RequireOnce(t, "receipt")
-		s.Log.RequireOneWarning(t, "result of a step", "rolls back")
+		s.Log.RequireOneWarning(t, "slow-step")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "makes no call if it cannot read", func(t *testing.T, db *testdb.DB) {

@@ -124,7 +124,7 @@ func TestStatus(t *testing.T) {
 	testdb.ForEach(t, pgxAndSQLite, "tells what waits, and fails for probes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		out, _ := s.run(t, done, "status", "--fail-if-stale=10m", "--fail-if-dead=1")
-		requireHas(t, out, "No unfinished events, no dead letters", "Inbox.Plugin", "Inbox.Run")
+		requireHas(t, out, "No unfinished events, no dead letters", "ib.Plugin", "ib.Run")
 		s.deliver(t, "e1")
 
 		out, _ = s.run(t, done, "status")

@@ -116,7 +116,7 @@ func TestDoctorsHintAtAnOutboxsOrder(t *testing.T) {
 		}, nil)
 		require.OK(t, err)
 		require.OK(t, sub.SubscribeInitialize("outbox"))
-		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "The order of an outbox")
+		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "databases.md#the-order-of-an-outbox")
 		require.Equal(t, "ignored hints", hints(ignore+",outbox-order"), "")
 
 		page, err := os.ReadFile("../../../docs/databases.md")
@@ -169,7 +169,7 @@ func requireHintUntilSwitch(t *testing.T, s *station) {
 
 	// The doctor estimates the table's size from the density of its highest keys.
 	addThousandRecords(t, s.DB, identity.LastKey, "2025-01-02")
-	requireLine(t, hints(ignore), "random-ids", "include orders)", "Time-ordered ids")
+	requireLine(t, hints(ignore), "random-ids", "include orders)", "identity.md#time-ordered-ids")
 	require.Equal(t, "ignored hints", hints(ignore+",random-ids"), "")
 
 	later, err := s.ib.Check(t.Context())

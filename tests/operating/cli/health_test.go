@@ -123,7 +123,7 @@ func TestAConsumerWithoutAProcess(t *testing.T) {
 		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
 
 		restarted := startAs(t, db, getsNoEvent)
-		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ", "unconfirmed", "Inbox.Plugin")
+		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ", "unconfirmed", "ib.Plugin")
 
 		_, complaint = s.run(t, negative, "pause", "billing") // before the first message of this process
 		requireLine(t, complaint, "runs under the middleware alone")

@@ -296,7 +296,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 
 		for _, args := range [][]string{{"status"}, {"unpublished"}, {"show", "e1"}} {
 			out, _ = s.run(t, done, args...)
-			requireHas(t, out, "the process stopped before it published", "a redelivery, or Inbox.Plugin")
+			requireHas(t, out, "the process stopped before it published", "a redelivery, or ib.Plugin")
 		}
 	})
 	testdb.ForEach(t, pgxAndSQLite, "are listed, shown, kept by a purge, and discarded only by name", func(t *testing.T, db *testdb.DB) {

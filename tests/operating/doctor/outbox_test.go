@@ -34,7 +34,7 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 
 		// pg_dump copies the transaction ids of a busier cluster like any other value.
 		db.Exec(t, "UPDATE watermill_outbox SET transaction_id = '9000000000'")
-		requireFinding(t, ib, "outbox", "watermill_outbox", `follow "Moving an outbox" in docs/outputs.md`)
+		requireFinding(t, ib, "outbox", "watermill_outbox", "outputs.md#moving-an-outbox")
 		db.Exec(t, "UPDATE watermill_offsets_outbox SET last_processed_transaction_id = '9000000000'")
 		requireFinding(t, ib, "outbox", "watermill_offsets_outbox")
 

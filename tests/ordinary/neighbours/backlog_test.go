@@ -92,6 +92,7 @@ func TestAFullPoolIsLoggedOnce(t *testing.T) {
 			require.Equal(t, "lines", len(got), want)
 
 			for _, fields := range got {
+				delete(fields, "fix")
 				require.Equal(t, "fields", fields, watermill.LogFields{"consumer": "busy0", "pool_size": pool, "held_by": "busy0"})
 			}
 		})

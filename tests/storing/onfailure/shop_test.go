@@ -153,5 +153,5 @@ func (s *shop) repair(t *testing.T, p shopProcess, id string) {
 }
 
 func (s *shop) warningsOfOvertaking() int {
-	return len(s.log.Warnings("WithOrderingKey", "WithoutOrder"))
+	return len(s.log.Warnings("overtaken"))
 }
