@@ -108,8 +108,20 @@ func TestRequestsPassBesideFourStoredBacklogs(t *testing.T) {
 
 	running.Run(t, router)
 
-	for _, source := range sources {
-		source.DeliverIDs(t, running.Numbered("order-%d", 1000)...)
+	for _, source := range sources { // the backlogs keep growing, so the workers also need connections to store messages
+		keepBusy(t, 4, func(id string) {
+			msg := message.NewMessage(id, nil)
+
+			select {
+			case source <- msg:
+			case <-t.Context().Done():
+			}
+
+			select {
+			case <-msg.Acked():
+			case <-t.Context().Done():
+			}
+		})
 	}
 
 	require.Eventually(t, "the backlogs", func() bool { return calls.Load() > 32 })
@@ -197,37 +209,29 @@ func TestQuickEventsPassAListenerAndTwoSlowHandlers(t *testing.T) {
 	})
 }
 
-func TestAHandlerAnswersTwoWaitingHandlersBesideAListener(t *testing.T) {
+func TestThreeSlowConsumersMayReadOnTheOriginalPoolBesideAListener(t *testing.T) {
 	t.Parallel()
 
 	a, config := newShop(t)
 	a.adopt(t, config)
 	a.listen(t)
 
-	stock, _, err := pgxinbox.New(a.pool, inbox.WithTable(a.DB.Inbox()), inbox.WithLogger(a.Log), fixture.Consumer("stock"))
-	require.OK(t, err)
+	var calls atomic.Int32
 
-	var waiting sync.WaitGroup
+	handleAll(t, 3, func(i int, id string) error {
+		ib, _, err := pgxinbox.New(a.pool, inbox.WithTable(a.DB.Inbox()), inbox.WithLogger(a.Log), fixture.Consumer(fmt.Sprint("consumer-", i)))
+		if err != nil {
+			return err
+		}
 
-	waiting.Add(2)
-	handleAll(t, 2, func(_ int, id string) error {
-		return a.Handle(id, func(context.Context) error {
-			waiting.Done()
-			waiting.Wait()
+		return fixture.Handle(ib, message.NewMessage(id, nil), func(ctx context.Context) error {
+			calls.Add(1)
+			<-time.After(20 * callTime)
 
-			reply := make(chan error, 1)
-			answer := func(context.Context) error { return nil }
-
-			go func() { reply <- fixture.Handle(stock, message.NewMessage(id, nil), answer) }()
-
-			select {
-			case err := <-reply:
-				return err
-			case <-time.After(4 * time.Second): // a request's timeout, after which Retry would send it again
-				return errors.New("no reply")
-			}
+			return a.readOnOriginalPool(ctx)
 		})
 	})
+	require.Equal(t, "calls", calls.Load(), 3)
 }
 
 func TestEachRequestOnABusyDBPassesThePoolsHook(t *testing.T) {
