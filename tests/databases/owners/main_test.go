@@ -127,7 +127,8 @@ func (s *service) start() error {
 
 func (s *service) requireRefusal(err error) {
 	s.t.Helper()
-	require.ErrorNames(s.t, err, `consumer "billing"`, "WithTable", "warnings.md#shared-table")
+	require.ErrorNames(s.t, err, `consumer "billing"`, "WithTable", "(shared-table)")
+	require.ErrorIs(s.t, err, inbox.ErrRefused)
 
 	logged := s.log.Warnings("shared-table")
 	require.Equal(s.t, "logged refusals", len(logged), 1)

@@ -43,7 +43,7 @@ type sourceChange struct {
 }
 
 func (c sourceChange) run(t *testing.T, s *shop) string {
-	const fix = "Add WithFormerIdentity for this consumer, unless new events can reuse old ids"
+	const fix = "WithFormerIdentity for this consumer, unless new events can reuse old ids"
 
 	before := newOrder(0)
 	between := newOrder(1)

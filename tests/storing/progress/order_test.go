@@ -141,10 +141,10 @@ func TestASlowLink(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "logs a message that is too large for the longest fetch", func(t *testing.T, direct *testdb.DB) {
-		storeBacklog(t, direct, ofSize(8<<20, []string{"large"})...)
+		storeBacklog(t, direct, ofSize(14<<20, []string{"large"})...)
 
 		db, cable := direct.ThroughWire(t)
-		db.SetDuration(t, "Statement", 250*time.Millisecond)
+		db.SetDuration(t, "Statement", 25*delay) // enough for the round trips of a new connection and a small statement
 		cable.Delay(delay)
 		s := serve(t, db, inbox.WithLease(time.Minute))
 

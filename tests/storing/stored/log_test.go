@@ -121,8 +121,8 @@ func TestLog(t *testing.T) {
 		require.Equal(t, "errors", errorsIn(logger), nil)
 
 		_, err := p.subscriber.Subscribe(t.Context(), orders)
-		require.ErrorNames(t, err, "second subscription", billing, orders)
-		requireLogged(t, logger, "second subscription", billing)
+		require.ErrorNames(t, err, "second-subscription", billing, orders)
+		requireLogged(t, logger, "second-subscription", billing)
 		require.Equal(t, "errors", len(errorsIn(logger)), 1)
 	}))
 }
