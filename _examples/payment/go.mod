@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270108103500-3e101f0e6ea4
+	github.com/watermill-inbox/inbox v0.0.0-20270108113142-9b63066bab21
 	modernc.org/sqlite v1.64.0
 )
 
