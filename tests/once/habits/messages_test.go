@@ -64,7 +64,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 
 			require.Equal(t, "all messages", len(s.sent.list()), 2*c.afterFailure+1)
 			s.Log.RequireWarnings(t, c.warning)
-			require.ErrorNames(t, s.Log.Errors()[0].Err, "messages_test.go:")
+			s.Log.RequireOneWarning(t, "messages_test.go:")
 		})
 	}
 
