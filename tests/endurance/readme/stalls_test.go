@@ -220,7 +220,7 @@ func (s *shop) handleTenOrders(failing int) {
 
 		return
 	case ordinary:
-		s.awaitLog("Inbox saw the ack of an event whose messages are still waiting", failing)
+		s.awaitLog("Inbox saw the ack of an event", failing)
 		require.Equal(s.t, "nacks", len(s.failed()), 0)
 	default:
 		s.awaitLog("Inbox could not publish the messages of a processed event", 1)
