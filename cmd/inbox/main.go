@@ -2,7 +2,7 @@
 // requeues and discards dead letters, and deletes old events. `inbox help` lists its commands; the page [Command line]
 // has examples.
 //
-// [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/command-line.md
+// [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/tools.md#the-command-line
 package main
 
 import (

@@ -26,7 +26,7 @@ type Diagnostics interface {
 type OutboxDiagnostics interface {
 	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
 	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
-	// UnorderedOutboxes returns watermill-sql's message tables that lack the trigger of docs/databases.md.
+	// UnorderedOutboxes returns watermill-sql's message tables that lack the trigger of docs/watermill-sql.md.
 	UnorderedOutboxes(ctx context.Context, tx *Tx) ([]string, error)
 }
 

@@ -66,7 +66,7 @@ func TestLevelsWhenRepeatableReadIsSet(t *testing.T) {
 		changeReadRows = "UPDATE {movements} SET amount = 20"
 	)
 
-	for _, page := range []string{"databases.md", "warnings.md"} {
+	for _, page := range []string{"mysql.md", "warnings.md"} {
 		text, err := os.ReadFile("../../docs/" + page)
 		require.OK(t, err)
 

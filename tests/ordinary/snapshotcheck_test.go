@@ -83,7 +83,7 @@ var checkCases = []checkCase{
 		pool: right, on: right, off: right,
 	},
 
-	// The limits in docs/databases.md, each followed by its remedies.
+	// The limits in docs/mysql.md, each followed by its remedies.
 	{
 		name: "waits for a writer, loads and saves", steps: waitLoadSave, rival: callback,
 		pool: right, on: stalls, off: right, warning: "serializable-handler",

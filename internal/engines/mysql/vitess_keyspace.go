@@ -77,7 +77,7 @@ func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
 }
 
 func unsafeSetup(format string, args ...any) error {
-	return fmt.Errorf("%w: %s (see %sscale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...), advice.ManualURL)
+	return fmt.Errorf("%w: %s (see %smysql.md#vitess)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...), advice.ManualURL)
 }
 
 func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, error) {

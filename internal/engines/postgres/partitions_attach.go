@@ -62,7 +62,7 @@ func refuseDependents(ctx context.Context, tx *store.Tx) error {
 
 	if dependent.Valid {
 		return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see "+
-			advice.ManualURL+"partitions.md",
+			advice.ManualURL+"postgresql.md#partitions",
 			dependent.String)
 	}
 

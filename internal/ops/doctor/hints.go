@@ -75,7 +75,7 @@ func (d Doctor) hintAtOutboxOrder(ctx context.Context, report func(name, text st
 	}
 
 	report("outbox-order", fmt.Sprintf("a handler's messages can overtake earlier messages in these tables of "+
-		"watermill-sql: %s; add the trigger from "+advice.ManualURL+"databases.md#the-order-of-an-outbox",
+		"watermill-sql: %s; add the trigger from "+advice.ManualURL+"watermill-sql.md#the-order-of-an-outbox",
 		strings.Join(tables, ", ")))
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// docs/brokers.md states these times. The inbox's own grace period is too long for the test, so it cannot be added to them.
+// docs/shutdown.md states these times. The inbox's own grace period is too long for the test, so it cannot be added to them.
 func TestAPresetWaitsLongerInsteadOfTheGracePeriod(t *testing.T) {
 	t.Parallel()
 

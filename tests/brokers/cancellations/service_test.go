@@ -1,5 +1,5 @@
 // Package cancellations_test checks on real brokers which errors a handler must return if it has so far only logged the
-// error of an optional call. docs/handlers.md has the rule.
+// error of an optional call. docs/shutdown.md has the rule.
 package cancellations_test
 
 import (

@@ -50,7 +50,7 @@ type consumerSpec struct {
 	Inbox, Effects string // tables
 }
 
-// consume runs an instance until it is stopped, and then shuts it down as docs/wiring.md describes.
+// consume runs an instance until it is stopped, and then shuts it down as docs/shutdown.md describes.
 func consume(spec consumerSpec) error {
 	if spec.Binary != "" && spec.Binary != os.Args[0] {
 		return syscall.Exec(spec.Binary, []string{spec.Binary}, os.Environ())

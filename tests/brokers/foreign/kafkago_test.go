@@ -18,7 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The test follows docs/recipes.md. Each order fails once after it has published, and is delivered twice.
+// The test follows docs/outputs.md. Each order fails once after it has published, and is delivered twice.
 func TestKafkaGoBehindThePublisherAnnouncesEachCommitOnce(t *testing.T) {
 	t.Parallel()
 

@@ -3,7 +3,7 @@
 // brokers/nats, delivers them to a router with PostgreSQL.
 //
 // It also tests what only one broker has: dead letters and delivery counts of RabbitMQ, several groups and transactions
-// of Kafka, several consumers and repeated headers of NATS; and the code in docs/brokers.md for Redis Streams, Google
+// of Kafka, several consumers and repeated headers of NATS; and the code in docs/other-brokers.md for Redis Streams, Google
 // Pub/Sub and Amazon SQS.
 package foreign_test
 

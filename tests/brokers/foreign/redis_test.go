@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// redisStream is a stream that is read with the configuration of docs/brokers.md.
+// redisStream is a stream that is read with the configuration of docs/other-brokers.md.
 type redisStream struct {
 	*topic
 	client *redis.Client

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// redisConfig also reads entries from producers that do not use Watermill. docs/brokers.md offers this file for copying.
+// redisConfig also reads entries from producers that do not use Watermill. docs/other-brokers.md offers this file for copying.
 func redisConfig(client redis.UniversalClient, consumer string) redisstream.SubscriberConfig {
 	return redisstream.SubscriberConfig{
 		Client:          clientWithIDs{client},

@@ -1,6 +1,6 @@
 package foreign_test
 
-// These tests follow "Redis Streams" in docs/brokers.md.
+// These tests follow "Redis Streams" in docs/other-brokers.md.
 
 import (
 	"strconv"

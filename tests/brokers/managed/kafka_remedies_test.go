@@ -39,7 +39,7 @@ func (tp *topic) publishAt(partition int32, id string, at time.Time) {
 	})
 }
 
-// The test makes the requests of the two kafka-consumer-groups.sh commands in docs/brokers.md and docs/retention.md.
+// The test makes the requests of the two kafka-consumer-groups.sh commands in docs/kafka.md and docs/retention.md.
 func TestKafkaPresetFollowsAResetOfItsGroup(t *testing.T) {
 	t.Parallel()
 
@@ -113,7 +113,7 @@ func TestKafkaPublisherSendsALargeRecordWithARaisedLimit(t *testing.T) {
 	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "large")
 }
 
-// The test follows "Copied metadata on Kafka" in docs/order.md.
+// The test follows "Copied metadata" in docs/kafka.md.
 func TestACopyWithoutTheRecordKeyGetsItsOrderingKey(t *testing.T) {
 	t.Parallel()
 

@@ -37,7 +37,7 @@ func publishAndAwait(t *testing.T, db *testdb.DB, pub message.Publisher, topic s
 	}
 }
 
-// The test follows "Existing queues" and "Moving to another broker" in docs/brokers.md.
+// The test follows "Existing queues" in docs/rabbitmq.md, and "Moving to another broker" in docs/brokers.md.
 func TestMovingFromAQueueWithoutAnExchangeToThePresetAndToKafka(t *testing.T) {
 	t.Parallel()
 

@@ -10,7 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The test follows the steps of "Existing queues" in docs/brokers.md.
+// The test follows the steps of "Existing queues" in docs/rabbitmq.md.
 func TestMovingToANewRabbitMQQueue(t *testing.T) {
 	t.Parallel()
 

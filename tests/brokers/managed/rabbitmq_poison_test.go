@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// The test checks the section "RabbitMQ" of docs/brokers.md.
+// The test checks the section "RabbitMQ" of docs/rabbitmq.md.
 func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 	t.Parallel()
 
@@ -46,7 +46,7 @@ func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 	requireNext(t, subscribe(t, sub, r.topic), "kept")
 }
 
-// The test follows the advice on watermill-amqp in docs/wiring.md.
+// The test follows the advice on watermill-amqp in docs/rabbitmq.md.
 func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
 	t.Parallel()
 

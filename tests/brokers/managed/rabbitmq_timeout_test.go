@@ -140,7 +140,7 @@ func TestRabbitMQPresetKeepsTheOrderBeyondTheConsumerTimeoutAfterAReconnect(t *t
 	r.requireOrderOutlastsTimeout(first, second)
 }
 
-// The test follows the section "Your own configuration" of docs/brokers.md.
+// The test follows the section "Your own configuration" of docs/rabbitmq.md.
 func TestAnOwnRabbitMQConfigurationKeepsTheOrderBeyondTheConsumerTimeout(t *testing.T) {
 	t.Parallel()
 

@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// definitions has the permissions that docs/brokers.md lists. RabbitMQ ignores a vhost's default queue type before 3.11.
+// definitions has the permissions that docs/rabbitmq.md lists. RabbitMQ ignores a vhost's default queue type before 3.11.
 const definitions = `{
 	"vhosts": [{"name": "/"}, {"name": "quorum", "metadata": {"default_queue_type": "quorum"}}],
 	"users": [

@@ -14,7 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-// addDocumentedConsumer adds the settings of docs/brokers.md to config, and creates the consumer.
+// addDocumentedConsumer adds the settings of docs/nats.md to config, and creates the consumer.
 func (s *scene) addDocumentedConsumer(config natsgo.ConsumerConfig) {
 	s.t.Helper()
 

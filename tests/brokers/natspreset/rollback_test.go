@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// The tests follow "Existing durables" in docs/brokers.md.
+// The tests follow "Existing durables" in docs/nats.md.
 
 func TestARollbackWorksOnlyWithoutDeliverNew(t *testing.T) {
 	t.Parallel()

@@ -60,7 +60,7 @@ func (o *ownServer) restart(service string) {
 	require.Eventually(o.t, "the operator has reconnected", func() bool { return o.conn.FlushTimeout(time.Second) == nil })
 }
 
-// subscriberPermissions are the subjects that docs/brokers.md lists for a subscriber that creates nothing.
+// subscriberPermissions are the subjects that docs/nats.md lists for a subscriber that creates nothing.
 func (o *ownServer) subscriberPermissions() []string {
 	return []string{"$JS.API.STREAM.NAMES", "$JS.API.CONSUMER.INFO." + o.stream + ".*", "$JS.ACK.>", "$JS.API.STREAM.INFO." + o.stream}
 }

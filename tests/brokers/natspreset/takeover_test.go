@@ -213,7 +213,7 @@ func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
 	v.requireNoErrors()
 }
 
-// The consumer is that of "Existing durables" in docs/brokers.md.
+// The consumer is that of "Existing durables" in docs/nats.md.
 func TestAHandMadeConsumerKeepsTheOrderAcrossInstances(t *testing.T) {
 	t.Parallel()
 

@@ -261,7 +261,7 @@ func TestOverlappingTransactionsOfInboxDBStayIndependent(t *testing.T) {
 	s.RequireOnce(t, "first")
 }
 
-// This follows docs/upgrading.md.
+// This follows CHANGELOG.md.
 func TestThePoolIsUsedAfterTheRollbackOfOuterWork(t *testing.T) {
 	t.Parallel()
 

@@ -141,7 +141,7 @@ func TestPgxWorksBehindEachWrapperThatTheCoreSeesThrough(t *testing.T) {
 	})
 }
 
-// This follows docs/upgrading.md.
+// This follows CHANGELOG.md.
 func TestAPoolAllowsAFailedStatementAndOpenRowsBehindAWrapper(t *testing.T) {
 	t.Parallel()
 

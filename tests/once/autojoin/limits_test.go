@@ -17,7 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// This file has the limits of docs/auto-join.md, with their remedies.
+// This file has the limits of docs/data-layers.md#repositories-without-a-context, with their remedies.
 
 func TestAnotherGoroutineNeedsTheContext(t *testing.T) {
 	t.Parallel()

@@ -14,7 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The cases follow docs/id-formats.md.
+// The cases follow docs/identity.md.
 func TestTheAdviceOnIDFormats(t *testing.T) {
 	t.Parallel()
 

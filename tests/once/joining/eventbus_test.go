@@ -67,7 +67,7 @@ func (s countingSchema) SelectQuery(params wsql.SelectQueryParams) (wsql.Query, 
 	return s.SchemaAdapter.SelectQuery(params)
 }
 
-// docs/databases.md describes this side effect of a handler's transaction.
+// docs/watermill-sql.md describes this side effect of a handler's transaction.
 func TestOutboxOnTheSameDatabase(t *testing.T) {
 	t.Parallel()
 

@@ -116,10 +116,10 @@ func TestDoctorsHintAtAnOutboxsOrder(t *testing.T) {
 		}, nil)
 		require.OK(t, err)
 		require.OK(t, sub.SubscribeInitialize("outbox"))
-		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "databases.md#the-order-of-an-outbox")
+		requireLine(t, hints(ignore), "outbox-order", "watermill_outbox", "watermill-sql.md#the-order-of-an-outbox")
 		require.Equal(t, "ignored hints", hints(ignore+",outbox-order"), "")
 
-		page, err := os.ReadFile("../../../docs/databases.md")
+		page, err := os.ReadFile("../../../docs/watermill-sql.md")
 		require.OK(t, err)
 
 		_, section, _ := strings.Cut(string(page), "# The order of an outbox\n")

@@ -55,7 +55,7 @@ func TestOperatorsRemedies(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "dsn")
 		require.OK(t, os.WriteFile(file, []byte(s.dsn()+"\n"), 0o600))
 
-		page, err := os.ReadFile("../../../docs/command-line.md")
+		page, err := os.ReadFile("../../../docs/tools.md")
 		require.OK(t, err)
 
 		_, job, _ := strings.Cut(string(page), "* * * * ")

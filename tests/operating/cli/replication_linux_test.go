@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// This test follows "Replication" in docs/partitions.md.
+// This test follows "Replication" in docs/postgresql.md#partitions.
 func TestLogicalReplicationContinuesAfterPartitioning(t *testing.T) {
 	t.Parallel()
 

@@ -36,7 +36,7 @@ func TestVerifyCAWithTheSystemsRootsRefusesAnotherHostsCertificate(t *testing.T)
 	_, stderr := run(t, migrate("localhost", ""), failed)
 	requireLine(t, stderr, "certificate is valid for", "not localhost")
 
-	run(t, migrate("localhost", "&sslrootcert="+certificate), done) // the remedy in docs/command-line.md
+	run(t, migrate("localhost", "&sslrootcert="+certificate), done) // the remedy in docs/tools.md#the-command-line
 }
 
 // openWithTLS starts a server whose self-signed certificate is valid for 127.0.0.1, and not for localhost.

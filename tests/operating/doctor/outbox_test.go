@@ -34,7 +34,7 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 
 		// pg_dump copies the transaction ids of a busier cluster like any other value.
 		db.Exec(t, "UPDATE watermill_outbox SET transaction_id = '9000000000'")
-		requireFinding(t, ib, "outbox", "watermill_outbox", "outputs.md#moving-an-outbox")
+		requireFinding(t, ib, "outbox", "watermill_outbox", "watermill-sql.md#moving-an-outbox")
 		db.Exec(t, "UPDATE watermill_offsets_outbox SET last_processed_transaction_id = '9000000000'")
 		requireFinding(t, ib, "outbox", "watermill_offsets_outbox")
 
@@ -51,10 +51,11 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 			})
 		})
 
-		page, err := os.ReadFile("../../../docs/outputs.md")
+		page, err := os.ReadFile("../../../docs/watermill-sql.md")
 		require.OK(t, err)
 
-		_, reset, _ := strings.Cut(string(page), "```sql\n")
+		_, section, _ := strings.Cut(string(page), "# Moving an outbox\n")
+		_, reset, _ := strings.Cut(section, "```sql\n")
 		reset, _, _ = strings.Cut(reset, "```")
 		db.Exec(t, reset)
 		require.Equal(t, "finding after the documented reset", check(t, ib)["outbox"], "")

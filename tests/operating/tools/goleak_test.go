@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// The advice is in docs/recipes.md. The problem is reported in cadence-go-client 1129.
+// The advice is in docs/testing.md. The problem is reported in cadence-go-client 1129.
 //
 //nolint:paralleltest // looks at all goroutines
 func TestGoleakPassesOnceTheInboxsDBIsClosed(t *testing.T) {

@@ -72,7 +72,7 @@ func inOneTransaction(t *testing.T, db *testdb.DB) *sql.DB {
 	return pool
 }
 
-// The advice is in docs/recipes.md. The problem is reported in go-txdb 55.
+// The advice is in docs/testing.md. The problem is reported in go-txdb 55.
 func TestOverlappingEventsNeedTransactionsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 

@@ -28,7 +28,7 @@ const containerVariable = "TOOLS_CONTAINER"
 
 func init() { process.Main(containerVariable, serveInContainer) }
 
-// The advice is in docs/databases.md. The problem is reported in pocket-id PR 876.
+// The advice is in docs/sqlite.md. The problem is reported in pocket-id PR 876.
 func TestSQLiteOnAReadOnlyRootNeedsATemporaryFolder(t *testing.T) {
 	t.Parallel()
 

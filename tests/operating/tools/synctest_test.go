@@ -40,7 +40,7 @@ func failAnEvent(t *testing.T, backoff time.Duration) *atomic.Int32 {
 	return attempts
 }
 
-// The advice is in docs/recipes.md.
+// The advice is in docs/testing.md.
 func TestRetriesFollowTheDatabasesClock(t *testing.T) {
 	t.Parallel()
 

@@ -93,7 +93,7 @@ func TestAMessageThatIsSplitInPlaceLosesNoPartToAPublishersError(t *testing.T) {
 	}
 }
 
-// docs/id-formats.md asks for a new message for each part.
+// docs/identity.md asks for a new message for each part.
 func TestAMessageThatIsSplitIntoNewMessagesLosesNoPartToARefusal(t *testing.T) {
 	t.Parallel()
 

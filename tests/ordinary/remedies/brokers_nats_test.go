@@ -101,7 +101,7 @@ func restartOnNATS(t *testing.T, s *shop) string {
 	return fmt.Sprint("in order: ", inOrder)
 }
 
-// createDurable creates a stream and its consumer. It sets the limit afterwards, as in docs/upgrading.md.
+// createDurable creates a stream and its consumer. It sets the limit afterwards, as in CHANGELOG.md.
 func createDurable(t *testing.T, addr, topic string, oneAtATime bool) natsgo.JetStreamContext {
 	conn, err := natsgo.Connect(addr, watermillnats.Patiently...)
 	require.OK(t, err)

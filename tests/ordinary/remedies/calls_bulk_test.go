@@ -22,7 +22,7 @@ func TestManyCallsUnderSubscriber(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "Throttle for a rate limit",
-		sections: []string{"docs/store-then-process.md#a-providers-rate-limit"},
+		sections: []string{"docs/remote-calls.md#a-providers-rate-limit"},
 		run:      mailUnderARateLimit,
 		problem:  "refusals: true",
 		want:     "refusals: false",

@@ -27,7 +27,7 @@ func TestANewRowsIDInACall(t *testing.T) {
 		want:     "1 mails, the link works: true",
 	}, {
 		name:     "from a slow handler",
-		sections: []string{"docs/store-then-process.md#tokens-and-other-values-that-change"},
+		sections: []string{"docs/remote-calls.md#tokens-and-other-values-that-change"},
 		run:      invoiceLink{isSlow: true}.run,
 		problem:  "1 mails, the link works: false",
 		want:     "1 mails, the link works: true",

@@ -35,14 +35,14 @@ func TestRequestsBesideAHandlerWithTheSnapshotCheck(t *testing.T) {
 	for _, way := range []unlockedRead{atReadCommitted, withoutTx} {
 		follow(t, []remedy{{
 			name:     "a request that saves all columns, and a read " + string(way),
-			sections: []string{"docs/databases.md#mariadbs-snapshot-isolation"},
+			sections: []string{"docs/mysql.md#mariadbs-snapshot-isolation"},
 			engines:  mariaDB,
 			run:      way.saveAllColumns,
 			problem:  besideSave,
 			want:     "the request: <nil>, invoices: 2, serializable: false",
 		}, {
 			name:     "a request that inserts into a gap, and a read " + string(way),
-			sections: []string{"docs/databases.md#mariadbs-snapshot-isolation"},
+			sections: []string{"docs/mysql.md#mariadbs-snapshot-isolation"},
 			engines:  mariaDB,
 			run:      way.insertIntoAGap,
 			problem:  requestFails,

@@ -27,7 +27,7 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "adding the trigger",
-		sections: []string{"docs/rare-cases.md#lost-work-and-wrong-data"},
+		sections: []string{"docs/handlers.md#lost-work-and-wrong-data"},
 		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{lacksTrigger: !s.follows}.run(t, s)
@@ -36,13 +36,13 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 		want:    "[1 2]",
 	}, {
 		name:     "adding the trigger at SERIALIZABLE",
-		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		sections: []string{"docs/outputs.md#publish-from-a-web-request"},
 		engines:  postgres,
 		run:      outboxRace{level: sql.LevelSerializable}.run,
 		want:     "[1 2]",
 	}, {
 		name:     "publishing after the lock",
-		sections: []string{"docs/databases.md#the-order-of-an-outbox"},
+		sections: []string{"docs/watermill-sql.md#the-order-of-an-outbox"},
 		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{publishesFirst: !s.follows}.run(t, s)
@@ -51,7 +51,7 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 		want:    "[1 2]",
 	}, {
 		name:     "updating the row at REPEATABLE READ",
-		sections: []string{"docs/databases.md#the-order-of-an-outbox"},
+		sections: []string{"docs/watermill-sql.md#the-order-of-an-outbox"},
 		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{level: sql.LevelRepeatableRead, onlyLocks: !s.follows}.run(t, s)
@@ -208,7 +208,7 @@ func readOutboxEagerly(t *testing.T, s *shop, o sqlOutbox) {
 func addOrderTrigger(t *testing.T, s *shop) {
 	t.Helper()
 
-	page, err := os.ReadFile("../../../docs/databases.md")
+	page, err := os.ReadFile("../../../docs/watermill-sql.md")
 	require.OK(t, err)
 
 	_, section, _ := strings.Cut(string(page), "# The order of an outbox\n")

@@ -19,21 +19,21 @@ func TestDatabasesAndScale(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "JSON with the settings for PgBouncer",
-		sections: []string{"docs/databases.md#postgresql"},
+		sections: []string{"docs/postgresql.md#postgresql"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      layersJSON,
 		problem:  "0 effects, 0 repeated, 8 poisoned",
 		want:     allOnce,
 	}, {
 		name:     "pgx's arguments with the settings for PgBouncer",
-		sections: []string{"docs/databases.md#postgresql"},
+		sections: []string{"docs/postgresql.md#postgresql"},
 		engines:  []testdb.Engine{testdb.PGX},
 		run:      layersPgxArguments,
 		problem:  "0 effects, 0 repeated, 8 poisoned",
 		want:     allOnce,
 	}, {
 		name:     "accepting SERIALIZABLE",
-		sections: []string{"docs/databases.md#isolation-levels"},
+		sections: []string{"docs/mysql.md#isolation-levels"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run: func(_ *testing.T, s *shop) string {
 			strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
@@ -43,7 +43,7 @@ func TestDatabasesAndScale(t *testing.T) {
 		want: "[8 8]",
 	}, {
 		name:     "waiting for another service's write",
-		sections: []string{"docs/databases.md#isolation-levels"},
+		sections: []string{"docs/mysql.md#isolation-levels"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      layersPolling,
 		want:     allOnce,

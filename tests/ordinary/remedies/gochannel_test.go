@@ -27,37 +27,37 @@ func TestAServiceOnAGoChannel(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "a request's transaction on SQLite",
-		sections: []string{"docs/rare-cases.md#a-gochannel-in-a-shutdown"},
+		sections: []string{"docs/shutdown.md#a-gochannel-in-a-shutdown"},
 		engines:  []testdb.Engine{testdb.SQLite},
 		run:      publishFromARequestsTransaction,
 		problem:  "Publish returns: false",
 		want:     "Publish returns: true",
 	}, {
 		name:     "a request's transaction on a server",
-		sections: []string{"docs/rare-cases.md#a-gochannel-in-a-shutdown"},
+		sections: []string{"docs/shutdown.md#a-gochannel-in-a-shutdown"},
 		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:      publishFromARequestsTransaction,
 		problem:  "Publish returns: false",
 		want:     "Publish returns: true",
 	}, {
 		name:     "publishing only when the router runs",
-		sections: []string{"docs/rare-cases.md#a-gochannel-in-a-shutdown"},
+		sections: []string{"docs/shutdown.md#a-gochannel-in-a-shutdown"},
 		run:      publishAtTheStart,
 		problem:  "map[]",
 		want:     "map[0:1]",
 	}, {
 		name:     "the messages of Subscriber",
-		sections: []string{"docs/outputs.md#when-the-delivery-is-cancelled"},
+		sections: []string{"docs/shutdown.md#outputs-in-a-shutdown"},
 		run:      stopBehindStoredMessages{}.run,
 		want:     "messages are lost: false",
 	}, {
 		name:     "the messages of AddHandler's retries",
-		sections: []string{"docs/rare-cases.md#a-gochannel-in-a-shutdown"},
+		sections: []string{"docs/shutdown.md#a-gochannel-in-a-shutdown"},
 		run:      stopBehindStoredMessages{isRetry: true}.run,
 		want:     "messages are lost: false",
 	}, {
 		name:     "in an outage",
-		sections: []string{"docs/rare-cases.md#a-gochannel-in-a-shutdown"},
+		sections: []string{"docs/shutdown.md#a-gochannel-in-a-shutdown"},
 		run:      requestInAnOutage,
 		want:     "the stop hangs: true, effects: map[0:1], 0 poisoned",
 	}})

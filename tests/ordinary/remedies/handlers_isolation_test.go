@@ -57,13 +57,13 @@ func TestRaisingAHandlersIsolationLevel(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "changing only the handler's lock",
-		sections: []string{"docs/rare-cases.md#set-an-isolation-level"},
+		sections: []string{"docs/data-layers.md#set-an-isolation-level"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      withdrawals{level: sql.LevelSerializable, handlerLock: lockByUpdate, requestLock: lockForUpdate}.run,
 		want:     overdrawn,
 	}, {
 		name:     "keeping FOR UPDATE on MySQL",
-		sections: []string{"docs/rare-cases.md#set-an-isolation-level"},
+		sections: []string{"docs/data-layers.md#set-an-isolation-level"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      withdrawals{level: sql.LevelSerializable, handlerLock: lockForUpdate, requestLock: lockForUpdate}.run,
 		want:     covered,

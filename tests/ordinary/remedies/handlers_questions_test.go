@@ -42,7 +42,7 @@ func TestHandlersWithTheThreeQuestions(t *testing.T) {
 		want:     "1 new posts",
 	}, {
 		name:     "using the clock's time",
-		sections: []string{"docs/rare-cases.md#the-time-of-a-row"},
+		sections: []string{"docs/postgresql.md#the-time-of-a-row"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      func(t *testing.T, s *shop) string { return findNewPosts(t, s, "clock_timestamp()") },
 		want:     "1 new posts",
@@ -65,7 +65,7 @@ func TestHandlersWithTheThreeQuestions(t *testing.T) {
 		want:     "10 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "a derived id for each item",
-		sections: []string{"docs/id-formats.md#copies-of-a-message"},
+		sections: []string{"docs/identity.md#copies-of-a-message"},
 		run:      publishItemsTwice,
 		problem:  "3 effects, 3 repeated, 0 poisoned",
 		want:     "3 effects, 0 repeated, 0 poisoned",

@@ -32,7 +32,7 @@ func TestIdentity(t *testing.T) {
 		want:     "9 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "new messages instead of copies",
-		sections: []string{"docs/id-formats.md#copies-of-a-message"},
+		sections: []string{"docs/identity.md#copies-of-a-message"},
 		run:      publishTwoNewParcels,
 		want:     "16 parcels",
 	}, {

@@ -16,7 +16,7 @@ func TestAnEventOnTwoTopics(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "business key",
-		sections: []string{"docs/id-formats.md#sources"},
+		sections: []string{"docs/identity.md#sources"},
 		run:      chargeFromTwoTopics,
 		problem:  "2 effects, 0 repeated, 0 poisoned, 2 charges",
 		want:     "2 effects, 0 repeated, 0 poisoned, 1 charges",

@@ -45,13 +45,13 @@ func TestOtherModes(t *testing.T) {
 		want:     "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "beginning a transaction under AddHandler",
-		sections: []string{"docs/rare-cases.md#a-transaction-around-the-handler"},
+		sections: []string{"docs/wiring.md#a-transaction-around-the-handler"},
 		run:      beginUnderAddHandler,
 		problem:  "once: false",
 		want:     "once: true",
 	}, {
 		name:     "asking for SERIALIZABLE in a middleware",
-		sections: []string{"docs/rare-cases.md#a-transaction-around-the-handler"},
+		sections: []string{"docs/wiring.md#a-transaction-around-the-handler"},
 		run:      beginSerializable,
 		problem:  "0 effects, 0 repeated, 8 poisoned",
 		want:     allOnce,
@@ -106,7 +106,7 @@ func TestOtherModes(t *testing.T) {
 		want:     "opened: false",
 	}, {
 		name:     "finishing an old dead letter by hand",
-		sections: []string{"docs/store-then-process.md#idempotency-keys"},
+		sections: []string{"docs/remote-calls.md#idempotency-keys"},
 		run:      resolveAfterTheKeyExpired,
 		problem:  "2 payments, 1 receipts",
 		want:     "1 payments, 1 receipts",

@@ -20,7 +20,7 @@ func TestOperatingAService(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "emptying the tables between tests",
-		sections: []string{"docs/recipes.md#testing"},
+		sections: []string{"docs/testing.md#testing"},
 		run:      emptyTheTables,
 		want:     "map[0:5]",
 	}, {
@@ -35,7 +35,7 @@ func TestOperatingAService(t *testing.T) {
 		want:    "map[billing:1 shipping:1]",
 	}, {
 		name:     "one transaction around a loop",
-		sections: []string{"docs/rare-cases.md#very-many-transactions-in-one-handler"},
+		sections: []string{"docs/postgresql.md#very-many-transactions-in-one-handler"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      insertInALoop,
 		problem:  "100 rows in 100 subtransactions",

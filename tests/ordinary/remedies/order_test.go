@@ -87,7 +87,7 @@ func TestOrder(t *testing.T) {
 		want: "7 effects, 0 repeated, 1 poisoned",
 	}, {
 		name:     "publishing a copy with its context",
-		sections: []string{"docs/order.md#copied-metadata-on-kafka"},
+		sections: []string{"docs/kafka.md#copied-metadata"},
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.start(func(msg *message.Message) error {

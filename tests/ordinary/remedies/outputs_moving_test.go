@@ -19,7 +19,7 @@ func TestMovingAnOutbox(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "deleting old rows",
-		sections: []string{"docs/outputs.md#moving-an-outbox"},
+		sections: []string{"docs/watermill-sql.md#moving-an-outbox"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      resetMovedOutbox,
 		problem:  "3 effects, 1 repeated, 0 poisoned",
@@ -45,10 +45,11 @@ func resetMovedOutbox(t *testing.T, s *shop) string {
 	db.Exec(t, `UPDATE watermill_outbox SET transaction_id = '9000000000' WHERE "offset" <= 2`)
 	db.Exec(t, `INSERT INTO watermill_offsets_outbox VALUES ('', 2, '9000000000')`)
 
-	page, err := os.ReadFile("../../../docs/outputs.md")
+	page, err := os.ReadFile("../../../docs/watermill-sql.md")
 	require.OK(t, err)
 
-	_, reset, _ := strings.Cut(string(page), "```sql\n")
+	_, section, _ := strings.Cut(string(page), "# Moving an outbox\n")
+	_, reset, _ := strings.Cut(section, "```sql\n")
 	reset, _, _ = strings.Cut(reset, "```")
 	db.Exec(t, reset)
 

@@ -26,7 +26,7 @@ func TestIgnoredEvents(t *testing.T) {
 		want:     "map[0:1 audit:1], 2 records",
 	}, {
 		name:     "a filter that passes a tombstone",
-		sections: []string{"docs/brokers.md#tombstones"},
+		sections: []string{"docs/kafka.md#tombstones"},
 		run:      filterBesideATombstone,
 		want:     "map[delete:1], 1 records",
 	}, {

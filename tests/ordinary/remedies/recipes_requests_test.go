@@ -26,7 +26,7 @@ func TestRecipesForRequests(t *testing.T) {
 		want:     "1 effects, 0 repeated, 0 poisoned, 1 stored",
 	}, {
 		name:     "a refused message in the outbox",
-		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		sections: []string{"docs/outputs.md#publish-from-a-web-request"},
 		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:      publishBehindARefusedMessage,
 		want:     "[0 1]",

@@ -27,12 +27,12 @@ func TestRecipes(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "limiting calls across replicas",
-		sections: []string{"docs/recipes.md#limit-calls-across-replicas"},
+		sections: []string{"docs/remote-calls.md#limit-calls-across-replicas"},
 		run:      limitCallsOfTwoReplicas,
 		want:     "16 effects, 0 repeated, 0 poisoned, 0 calls over the limit",
 	}, {
 		name:     "publishing from web requests",
-		sections: []string{"docs/recipes.md#publish-from-a-web-request"},
+		sections: []string{"docs/outputs.md#publish-from-a-web-request"},
 		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
 		run:      publishFromWebRequests,
 		problem:  allOnce + ", 16 invoices",
@@ -52,7 +52,7 @@ func TestRecipes(t *testing.T) {
 		want: allOutputsOnce,
 	}, {
 		name:     "the place of Pick",
-		sections: []string{"docs/recipes.md#many-databases"},
+		sections: []string{"docs/tenants.md#many-databases"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 

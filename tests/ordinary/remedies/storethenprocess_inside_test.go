@@ -29,20 +29,20 @@ func TestAMiddlewareBesideASlowHandler(t *testing.T) {
 		want:     "map[plain:1 slow:1], 0 outputs, 0 dead letters",
 	}, {
 		name:     "that publishes collected events",
-		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		sections: []string{"docs/wiring.md#a-middleware-beside-a-slow-handler"},
 		run:      insideMiddleware{kind: publishesCollected}.run,
 		problem:  "map[plain:1 slow:1], 1 outputs, 0 dead letters",
 		want:     "map[plain:1 slow:1], 2 outputs, 0 dead letters",
 	}, {
 		name:     "that sets a tenant",
-		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		sections: []string{"docs/wiring.md#a-middleware-beside-a-slow-handler"},
 		engines:  testdb.Postgres, // tenants.md sets a tenant only there
 		run:      insideMiddleware{kind: setsATenant}.run,
 		problem:  "map[plain:1], 0 outputs, 0 dead letters",
 		want:     "map[plain:1 slow:1], 0 outputs, 0 dead letters",
 	}, {
 		name:     "behind the handler's own ib.Middleware",
-		sections: []string{"docs/rare-cases.md#a-middleware-beside-a-slow-handler"},
+		sections: []string{"docs/wiring.md#a-middleware-beside-a-slow-handler"},
 		run:      insideMiddleware{kind: publishesCollected, hasOwnTx: true}.run,
 		problem:  "map[plain:1 slow:1], 1 outputs, 0 dead letters",
 		want:     "map[plain:1 slow:1], 2 outputs, 0 dead letters",

@@ -24,7 +24,7 @@ func TestStoreThenProcess(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "paying once beside a plain handler",
-		sections: []string{"docs/store-then-process.md#add-it", "docs/store-then-process.md#calls-to-other-services", "docs/store-then-process.md#idempotency-keys", "docs/store-then-process.md#once", "docs/store-then-process.md#intx"},
+		sections: []string{"docs/store-then-process.md#add-it", "docs/remote-calls.md#calls-to-other-services", "docs/remote-calls.md#idempotency-keys", "docs/remote-calls.md#once", "docs/store-then-process.md#intx"},
 		run: func(t *testing.T, s *shop) string {
 			var charges sync.Map // the idempotency key of each order
 
@@ -187,7 +187,7 @@ func TestStoreThenProcess(t *testing.T) {
 		want: allOnce,
 	}, {
 		name:     "moving from Subscriber to the middleware",
-		sections: []string{"docs/store-then-process.md#moving-between-the-modes", "docs/store-then-process.md#shutdown"},
+		sections: []string{"docs/store-then-process.md#moving-between-the-modes", "docs/shutdown.md#the-grace-period"},
 		run: func(t *testing.T, s *shop) string {
 			s.pool.SetDuration(t, "CloseGrace", 10*time.Millisecond)
 			s.openForSlowHandler()

@@ -24,7 +24,7 @@ func TestTheHandlersTransaction(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "replacing watermill-sql's transaction",
-		sections: []string{"docs/rare-cases.md#a-transaction-around-the-handler"},
+		sections: []string{"docs/wiring.md#a-transaction-around-the-handler"},
 		engines:  []testdb.Engine{testdb.MySQL, testdb.PQ},
 		run:      chargeBehindWatermillSQL,
 		problem:  "0 effects, 0 repeated, 8 poisoned",

@@ -41,7 +41,7 @@ func TestWorkBesideTheTransaction(t *testing.T) {
 		want:     "[2]",
 	}, {
 		name:     "seeing lock waits",
-		sections: []string{"docs/databases.md#lock-waits"},
+		sections: []string{"docs/mysql.md#lock-waits"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      waitForAnUnrelatedLock,
 		problem:  "0 effects, 0 repeated, 1 poisoned",

@@ -51,14 +51,14 @@ func TestFixesInWarnings(t *testing.T) {
 		want:     "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "a trigger that reads other rows",
-		sections: []string{"docs/databases.md#isolation-levels"},
+		sections: []string{"docs/mysql.md#isolation-levels"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      copyABalanceInATrigger,
 		problem:  "[0]",
 		want:     "[7]",
 	}, {
 		name:     "a handler that runs USE",
-		sections: []string{"docs/databases.md#mysql-and-mariadb"},
+		sections: []string{"docs/mysql.md#mysql-and-mariadb"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      chargeAfterChangingTheDatabase,
 		want:     allOnce,

@@ -45,7 +45,7 @@ func TestWiringMiddlewares(t *testing.T) {
 		want:     "poisoned: false",
 	}, {
 		name:     "beginning a transaction after the inbox",
-		sections: []string{"docs/rare-cases.md#a-transaction-around-the-handler"},
+		sections: []string{"docs/wiring.md#a-transaction-around-the-handler"},
 		run:      guideOwnTransaction,
 		problem:  "0 effects, 0 repeated, 8 poisoned",
 		want:     allOnce,

@@ -45,17 +45,17 @@ type exception struct {
 	deadlocks      bool // otherwise only the handlers in flight are repeated, once
 }
 
-var changesLevel = exception{"databases.md", "So the inbox rolls the handler back, and runs it at another level", false}
+var changesLevel = exception{"mysql.md", "So the inbox rolls the handler back, and runs it at another level", false}
 
 // exceptionsOnMySQL lists all exceptions, by operation. PostgreSQL has none.
 var exceptionsOnMySQL = map[string]exception{
 	"order":   changesLevel,
 	"count":   changesLevel,
 	"visit":   changesLevel,
-	"comment": {"databases.md", "Inserting a child row and then updating its parent can [deadlock]", true},
+	"comment": {"mysql.md", "Inserting a child row and then updating its parent can [deadlock]", true},
 	"bonus":   {"data-layers.md", "A handler keeps its locks until the event commits, so code that never deadlocks on a pool can deadlock here.", true},
 
-	"count with the snapshot check": {"databases.md", "or locks that row optimistically", true},
+	"count with the snapshot check": {"mysql.md", "or locks that row optimistically", true},
 }
 
 func TestTheManualStatesEachException(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// These tests cover the write skew that docs/rare-cases.md describes, and its remedies.
+// These tests cover the write skew that docs/data-layers.md describes, and its remedies.
 
 const sagas = 4
 

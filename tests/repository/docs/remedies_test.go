@@ -19,7 +19,8 @@ import (
 // mainPages are the pages on which each section with a table needs a case in tests/ordinary/remedies.
 var mainPages = []string{
 	"README.md", "docs/getting-started.md", "docs/data-layers.md", "docs/outputs.md", "docs/dead-letters.md",
-	"docs/store-then-process.md", "docs/order.md", "docs/rules.md", "docs/rare-cases.md", "docs/handlers.md", "docs/wiring.md",
+	"docs/store-then-process.md", "docs/order.md", "docs/rules.md", "docs/handlers.md", "docs/wiring.md",
+	"docs/remote-calls.md", "docs/shutdown.md",
 }
 
 // referenceSections are the sections of those pages whose tables give no advice, or which other suites test.

@@ -1,4 +1,4 @@
-// Package sharedcache_test follows the advice of docs/databases.md on SQLite's shared cache. It is a package of its own,
+// Package sharedcache_test follows the advice of docs/sqlite.md on SQLite's shared cache. It is a package of its own,
 // because its drivers register the same names as modernc.org/sqlite and ncruces/go-sqlite3.
 package sharedcache_test
 

@@ -58,7 +58,7 @@ func TestTheBatchesOfWatermillSQL(t *testing.T) {
 	require.OK(t, err)
 }
 
-// The test follows "A delayed subscriber of watermill-sql" in docs/brokers.md.
+// The test follows "A delayed subscriber" in docs/watermill-sql.md.
 func TestADelayedSubscriberWithoutBatches(t *testing.T) {
 	t.Parallel()
 
