@@ -10,7 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// These errors are returned wrapped, with details of the event, so compare with [errors.Is].
+// These errors are returned wrapped, so compare with [errors.Is].
 var (
 	// ErrNoEventID is returned for a message without an event id, see [WithEventID]. The handler is not called. With
 	// [Inbox.AddHandler] or [Inbox.Subscriber], the message becomes a dead letter.
@@ -24,10 +24,15 @@ var (
 	// by Watermill's InstantAck. The inbox cannot keep its guarantees for such a message.
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
-	// ErrRefused matches the error with which the inbox refuses a mistake that would lose events or repeat their effects,
-	// at the start or in an attempt. The error's text ends with the name of its entry in the manual. It matches all
-	// [refusals] that [WithoutWarnings] can waive, and also shared-table and own-copy. It does not match [ErrNoEventID],
-	// [ErrTooOld], a late statement, a misplaced [InTx] or a BeginTx with a stricter isolation level.
+	// ErrRefused matches the error with which the inbox refuses a mistake that would lose events or repeat their
+	// effects, at the start or in an attempt. The error's text contains the name of its entry in the manual.
+	//
+	// ErrRefused matches all [refusals] that [WithoutWarnings] can waive, including [ErrAlreadyAcked] from the
+	// middleware. It also matches two refusals that cannot be waived: a consumer that another service runs in the
+	// default table (shared-table), and a copy of the handled event that is published to its own topic (own-copy).
+	//
+	// It does not match [ErrNoEventID], [ErrTooOld], a statement after the handler's return, a misplaced [InTx], or a
+	// BeginTx with a stricter isolation level.
 	//
 	// [refusals]: https://github.com/watermill-inbox/inbox/blob/main/docs/warnings.md#refusals
 	ErrRefused = advice.ErrRefused

@@ -45,8 +45,8 @@ type Hooks struct {
 	// Timed is called with the duration of each [Step]. Measuring costs a few hundred nanoseconds per event, and
 	// nothing without this hook.
 	Timed func(step Step)
-	// Upkept is called by [Inbox.Run] after each run of a maintenance task (a duty) such as "purge", with the task's
-	// error or nil. Only the process that holds the upkeep lease calls it. See [UpkeepStats].
+	// Upkept is called by [Inbox.Run] after each run of a duty of the upkeep, such as "purge", with the duty's error or
+	// nil. Only the process that performs the upkeep calls it. See [UpkeepStats].
 	Upkept func(ctx context.Context, duty string, err error)
 	// Archived is called with the number of rows, including dead letters, that the function of [WithArchive] has
 	// accepted.

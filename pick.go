@@ -11,20 +11,20 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Pick returns a middleware that chooses an inbox for each message. It is for services whose data is spread over
-// several databases, for example one per tenant: fn returns the inbox of the database that has the data for the
-// message, and the handler runs under the [Inbox.Middleware] of that inbox. Add Pick in that middleware's place: after
-// PoisonQueue and Retry, and before Timeout.
+// Pick returns a middleware that chooses an inbox for each message. It is for services with [many databases], for
+// example a database for each tenant. fn returns the inbox of the message's database, and the handler runs under that
+// inbox's [Inbox.Middleware]. Add Pick in that middleware's place: after PoisonQueue and Retry, and before Timeout.
 //
-// An event must get the same inbox every time, in every process and from every broker: any other inbox does not know
-// it, and would process it again. When a tenant moves to another database, its rows in the inbox must move too.
+// An event must get the same inbox every time, in every process, because another inbox has no record of the event and
+// would handle it again. When a tenant moves to another database, its rows in the inbox's tables must move too.
 //
 // Call [Inbox.Run] for each inbox in its own goroutine. After the router has stopped, cancel these calls and wait for
 // them. With [Inbox.Plugin], each database that does not answer would delay the router's start and end.
 //
-// If fn is nil, or returns an error or no inbox, the message fails with an error that names its UUID. A database
-// that is down holds up only its own messages, provided that the broker keeps delivering the others. Inboxes can be
-// added and dropped at any time; Pick keeps no reference to them, and they keep none to the handler.
+// If fn is nil, or returns an error or no inbox, the message fails with an error that names its UUID. Inboxes can be
+// added and dropped at any time, because Pick keeps no reference to them.
+//
+// [many databases]: https://github.com/watermill-inbox/inbox/blob/main/docs/tenants.md#many-databases
 func Pick(fn func(*message.Message) (*Inbox, error)) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		key := weak.Make(&h) // the inboxes must not keep the handler alive, see pickedMiddleware

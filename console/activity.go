@@ -10,9 +10,8 @@ import (
 type activity struct {
 	outcomes
 
-	// Recorded counts the events in the ledger (the table of records), handled or not. It is set only if heartbeats
-	// have counted no outcomes. The consumer's processes may then write no heartbeats, so that only the ledger shows
-	// their work.
+	// Recorded counts the events in the table of records, handled or not. It is set only if heartbeats have counted no
+	// outcomes. The consumer's processes may then write no heartbeats, so that only the records show their work.
 	Recorded  int64
 	Estimated bool // Recorded and Rate are extrapolated
 
@@ -21,8 +20,8 @@ type activity struct {
 	Backlog    *chart  // nil without a backlog
 }
 
-// newActivity builds the totals and charts from the heartbeats' minutes, or from the ledger's rate if the heartbeats
-// have counted nothing. Either argument may be zero.
+// newActivity builds the totals and charts from the heartbeats' minutes, or from the rate of new records if the
+// heartbeats have counted nothing. Either argument may be zero.
 func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	var (
 		a        = activity{outcomes: outcomesOf(minutes)}

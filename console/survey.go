@@ -16,7 +16,7 @@ import (
 type survey struct {
 	inbox.Health
 	minutes map[string][]inbox.ActivityMinute // by consumer: the heartbeats' counts per minute
-	rates   map[string]inbox.Rate             // by consumer: the rate of records in the ledger
+	rates   map[string]inbox.Rate             // by consumer: the rate of new records
 }
 
 // allConsumers stands in for a consumer's name where a page covers every consumer.
@@ -44,7 +44,7 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 		reading  sync.WaitGroup
 	)
 
-	// The ledger's rates are only needed for consumers whose heartbeats have counted nothing.
+	// The rates of new records are only needed for consumers whose heartbeats have counted nothing.
 	if name == allConsumers || outcomesOf(s.minutes[name]).IsZero() {
 		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}

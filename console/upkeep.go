@@ -10,7 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// upkeepPage has the duties of Inbox.Run, and the tables that they look after.
+// upkeepPage has the duties of the upkeep, and the tables that they look after.
 type upkeepPage struct {
 	inbox.Stats
 	HasPurge   bool // some process purges, so it has a retention, even if this inbox has none

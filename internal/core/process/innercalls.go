@@ -14,7 +14,9 @@ import (
 //
 // RecordErrors turns ErrSkip into a success, so the inbox's middleware learns of the skip only from this record. The
 // skipped call may be only one step or one part of the work. So the transaction is rolled back only if no other call
-// has succeeded, and no other code has used the transaction.
+// has succeeded, and no other code has used the transaction. Two uses go unnoticed, and are lost in that rollback:
+// another goroutine's write during the skipped call, and a later write on a transaction that the skipped call has
+// looked up.
 type InnerCalls struct {
 	skips     atomic.Int32
 	succeeded atomic.Bool
