@@ -17,7 +17,7 @@ func TestWhatIsNoOutage(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "stopping the services before a copy",
-		sections: []string{"docs/databases.md#outages"},
+		sections: []string{"docs/databases.md#database-outages"},
 		engines:  testdb.ExceptPgdriver(testdb.PQ),
 		run:      copyAFrozenDatabase,
 		problem:  "the copy has 1 of 2 acked orders",

@@ -27,7 +27,7 @@ func TestTheOrderOfAnOutbox(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "adding the trigger",
-		sections: []string{"docs/handlers.md#lost-work-and-wrong-data"},
+		sections: []string{"docs/watermill-sql.md#the-order-of-an-outbox"},
 		engines:  postgres,
 		run: func(t *testing.T, s *shop) string {
 			return outboxRace{lacksTrigger: !s.follows}.run(t, s)

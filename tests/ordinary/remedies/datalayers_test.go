@@ -73,7 +73,7 @@ func TestDataLayers(t *testing.T) {
 		want:     "[8 8]",
 	}, {
 		name:     "raising the isolation level",
-		sections: []string{"docs/data-layers.md#isolation-levels"},
+		sections: []string{"docs/data-layers.md#set-an-isolation-level"},
 		run:      layersIsolation,
 		problem:  "0 effects, 0 repeated, 8 poisoned",
 		want:     allOnce,

@@ -125,7 +125,7 @@ func TestStoreThenProcess(t *testing.T) {
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "publishing inside InTx",
-		sections: []string{"docs/store-then-process.md#outputs"},
+		sections: []string{"docs/store-then-process.md#intx"},
 		run: func(t *testing.T, s *shop) string {
 			s.openForSlowHandler()
 			s.addSlowHandler(func(msg *message.Message) error {

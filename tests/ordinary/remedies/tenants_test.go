@@ -18,7 +18,7 @@ func TestTenants(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "setting the tenant in the transaction",
-		sections: []string{"docs/handlers.md#lost-work-and-wrong-data"},
+		sections: []string{"docs/tenants.md#tenants"},
 		engines:  []testdb.Engine{testdb.PGX},
 		run:      tenantInHook,
 		problem:  "0 effects, 0 repeated, 0 poisoned",

@@ -48,7 +48,7 @@ func TestWorkBesideTheTransaction(t *testing.T) {
 		want:     "1 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:     "a constraint that accepts the probe",
-		sections: []string{"docs/databases.md#outages"},
+		sections: []string{"docs/databases.md#database-outages"},
 		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL}, // SQLite cannot add a constraint to a table
 		run: func(t *testing.T, s *shop) string {
 			s.open()

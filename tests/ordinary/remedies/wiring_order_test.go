@@ -21,7 +21,7 @@ func TestWiringOrderUnderALock(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "publishing to an outbox",
-		sections: []string{"docs/handlers.md#lost-work-and-wrong-data"},
+		sections: []string{"docs/outputs.md#the-order-of-outputs"},
 		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL}, // the recipe names watermill-sql's databases
 		run: func(t *testing.T, s *shop) string {
 			return fmt.Sprint(publishUnderALock(t, s, s.follows))
@@ -30,7 +30,7 @@ func TestWiringOrderUnderALock(t *testing.T) {
 		want:    "[1 2]",
 	}, {
 		name:     "comparing versions",
-		sections: []string{"docs/handlers.md#lost-work-and-wrong-data"},
+		sections: []string{"docs/outputs.md#the-order-of-outputs"},
 		run: func(t *testing.T, s *shop) string {
 			current := 0
 

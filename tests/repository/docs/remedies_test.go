@@ -27,6 +27,8 @@ var mainPages = []string{
 var referenceSections = []string{
 	"README.md#guarantees", "README.md#performance", "README.md#documentation",
 	"docs/outputs.md#when-publishing-fails",                    // tests/ordinary/poisonqueue
+	"docs/data-layers.md#limits-of-withautojoin",               // tests/once/autojoin
+	"docs/shutdown.md#if-a-cancelled-handler-returns-nil",      // tests/watermill/start
 	"docs/data-layers.md#set-up", "docs/data-layers.md#limits", // _examples/datalayers, tests/stacks and tests/once/joining
 }
 
