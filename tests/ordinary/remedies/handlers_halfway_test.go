@@ -20,7 +20,7 @@ func TestHandlersThatFailHalfway(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "declining a booking",
-		sections: []string{"docs/handlers.md#acks-in-a-handler"},
+		sections: []string{"docs/handlers.md#when-a-handler-fails"},
 		run:      declineUnderTheMiddleware,
 		problem:  "map[declined:1 seat:1], 1 tickets",
 		want:     declined,

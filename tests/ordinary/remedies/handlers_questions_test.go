@@ -79,7 +79,7 @@ func TestHandlersWithTheThreeQuestions(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "dropping an event that no retry can cure",
-		sections: []string{"docs/handlers.md#acks-in-a-handler"},
+		sections: []string{"docs/handlers.md#when-a-handler-fails"},
 		run:      meetAnIncurableError,
 		problem:  "nacked, nacked, map[]",
 		want:     "acked, acked, map[]",
