@@ -228,3 +228,32 @@ func TestAnotherProgramWithTheSameConsumer(t *testing.T) {
 		require.Eventually(t, "the purge", func() bool { return db.Int(t, oldRecords) == 0 })
 	})
 }
+
+// Another service's upkeep knows only the recorded settings, and the consumer may get no message for a long time.
+func TestAProgramThatHasMovedRecordsALongerRetentionAtItsStart(t *testing.T) {
+	t.Parallel()
+
+	const day = 24 * time.Hour
+
+	for name, c := range map[string]struct {
+		mark        string
+		deadLetters time.Duration
+	}{
+		"but no shorter retention":                  {"", 90 * day},
+		"and all its settings after it was retired": {`"retired":true,`, 7 * day},
+	} {
+		withTenants(t, name, func(t *testing.T, db *testdb.DB) {
+			recorded := func(setting string) time.Duration {
+				return time.Duration(db.Int(t, "SELECT last_error::jsonb->>'"+setting+"' FROM public.inbox_upkeep WHERE duty = 'consumer billing'"))
+			}
+
+			newService(t, db, "a", inbox.WithRetention(day), inbox.WithDeadLetterRetention(90*day)).wired().serve("e1")
+			db.Exec(t, `UPDATE public.inbox_upkeep SET last_error = REPLACE(last_error, '"program":"', '`+c.mark+`"program":"old/') WHERE duty = 'consumer billing'`)
+
+			running.Run(t, newService(t, db, "a", inbox.WithRetention(30*day), inbox.WithDeadLetterRetention(7*day)).wired().router)
+
+			require.Eventually(t, "the longer retention", func() bool { return recorded("retention") == 30*day })
+			require.Equal(t, "the retention of dead letters", recorded("dead_letter_retention"), c.deadLetters)
+		})
+	}
+}
