@@ -1,6 +1,10 @@
 package console
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/watermill-inbox/inbox"
+)
 
 func TestErrorsOfOneCauseAreOneGroup(t *testing.T) {
 	t.Parallel()
@@ -31,5 +35,17 @@ func TestErrorsOfOneCauseAreOneGroup(t *testing.T) {
 		if got := withoutIDs(c.text); got != c.want {
 			t.Errorf("%q: got %q, want %q", c.text, got, c.want)
 		}
+	}
+}
+
+func TestErrorsThatQuoteTheirEventsIDsAreOneGroup(t *testing.T) {
+	t.Parallel()
+
+	refused := func(id string) inbox.Entry {
+		return inbox.Entry{Event: inbox.Event{Consumer: "billing", ID: id}, LastError: `inbox: event "` + id + `": refused`}
+	}
+
+	if first, second := groupOf(refused("signup-ann")), groupOf(refused("signup-bob")); first != second {
+		t.Errorf("got the groups %q and %q", first.Error, second.Error)
 	}
 }
