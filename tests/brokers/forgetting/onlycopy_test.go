@@ -3,6 +3,7 @@ package forgetting_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -166,4 +167,35 @@ func TestCoreNATSLosesNothingInADatabaseOutage(t *testing.T) {
 			direct.AwaitEffects(t, ids...)
 		})
 	}
+}
+
+func TestCoreNATSLosesNothingWhileRequestsFillThePool(t *testing.T) {
+	t.Parallel()
+
+	const size, txTimeout = 4, 500 * time.Millisecond
+
+	testdb.ForEach(t, testdb.Servers, "for longer than WithTxTimeout", func(t *testing.T, db *testdb.DB) {
+		db.SetMaxOpenConns(size)
+
+		s := newService(t, db, onCoreNATS, inbox.WithTxTimeout(txTimeout))
+		s.start(t, func(msg *message.Message) error { return s.Write(msg.Context(), msg.UUID) })
+
+		var requests []*sql.Conn
+
+		for range size {
+			conn, err := db.Conn(t.Context())
+			require.OK(t, err)
+
+			requests = append(requests, conn)
+		}
+
+		s.publish(t, "e1")
+		<-time.After(3 * txTimeout)
+
+		for _, conn := range requests {
+			require.OK(t, conn.Close())
+		}
+
+		s.AwaitEffects(t, "e1")
+	})
 }
