@@ -29,12 +29,18 @@ const (
 func newLimitedService(t *testing.T, maxDeliver int, opts ...inbox.Option) *service {
 	t.Helper()
 
+	return newLimitedServiceOn(t, testdb.PQ, maxDeliver, opts...)
+}
+
+func newLimitedServiceOn(t *testing.T, engine testdb.Engine, maxDeliver int, opts ...inbox.Option) *service {
+	t.Helper()
+
 	stream := "orders_" + watermill.NewULID()
 	provision(t, stream, &natsgo.ConsumerConfig{
 		Durable: "billing", DeliverSubject: stream + "_in", AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait, MaxDeliver: maxDeliver,
 	})
 
-	db := testdb.OpenWithEffects(t, testdb.Default())
+	db := testdb.OpenWithEffects(t, engine)
 	db.SetDuration(t, "Grace", 100*time.Millisecond)
 	db.SetDuration(t, "Overtime", overtime)
 
@@ -127,14 +133,8 @@ func TestASlowHandlerWithAResultOfItsOwnIsCalledOnce(t *testing.T) {
 
 			var calls atomic.Int32
 
-			s, answered := newLimitedService(t, 1), make(chan struct{}, 1)
-			s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					defer close(answered)
-
-					return h(msg)
-				}
-			})
+			s := newLimitedService(t, 1)
+			answered := s.watchOnlyDelivery()
 			s.start(t, func(*message.Message) error {
 				calls.Add(1)
 				<-time.After(c.takes) // a call that ignores its context
@@ -147,6 +147,41 @@ func TestASlowHandlerWithAResultOfItsOwnIsCalledOnce(t *testing.T) {
 			require.Equal(t, "calls", calls.Load(), 1)
 		})
 	}
+}
+
+// watchOnlyDelivery returns a channel that is closed when the inbox has answered the service's only delivery.
+func (s *service) watchOnlyDelivery() <-chan struct{} {
+	answered := make(chan struct{})
+
+	s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			defer close(answered)
+
+			return h(msg)
+		}
+	})
+
+	return answered
+}
+
+// A second call would keep the write lock for twice as long, and the other events would use up their deliveries.
+func TestAHungCallIsNotRepeatedOnSQLite(t *testing.T) {
+	t.Parallel()
+
+	var calls atomic.Int32
+
+	s := newLimitedServiceOn(t, testdb.SQLite, 1)
+	answered := s.watchOnlyDelivery()
+	s.start(t, func(msg *message.Message) error {
+		calls.Add(1)
+		<-msg.Context().Done()
+
+		return msg.Context().Err()
+	})
+	s.publish(t, "e1")
+
+	require.Await(t, "the end of the delivery", answered)
+	require.Equal(t, "calls", calls.Load(), 1)
 }
 
 func TestAnEventThatAlwaysHangsReachesThePoisonQueue(t *testing.T) {
@@ -213,4 +248,30 @@ func TestAHandlerThatCanNoLongerCommitLeavesItsEventToTheRedelivery(t *testing.T
 			require.Equal(t, "the call was repeated", calls.Load() > 1, !isStep)
 		})
 	}
+}
+
+// A rollback at a ping would make the handler's next statement fail, and the poison queue would take that error.
+func TestAHandlerThatOutlastsAShutdownIsNotPoisoned(t *testing.T) {
+	t.Parallel()
+
+	const idle = time.Second // the inbox pings four times in this period
+
+	db := testdb.OpenWithEffects(t, testdb.PGX)
+	db.SetDuration(t, "Grace", 100*time.Millisecond)
+	db.SetDuration(t, "Idle", idle)
+
+	s, lateWrite := newService(t, db, onJetStream()), make(chan error, 1)
+	poisoned := s.addPoisonQueue(t)
+	s.stopDuringCall(t, func(ctx context.Context) error {
+		<-time.After(2 * idle) // a call that ignores its context
+
+		err := s.Write(context.WithoutCancel(ctx), "late")
+		lateWrite <- err
+
+		return err
+	})
+
+	require.OK(t, require.Await(t, "the late write", lateWrite))
+	require.Equal(t, "poison copies", len(poisoned()), 0)
+	require.Equal(t, "committed rows", db.Count(t, "effects"), 0)
 }
