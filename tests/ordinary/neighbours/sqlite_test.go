@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,24 +15,27 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// startSQLiteBacklog handles events of this duration, one at a time, until the test ends. It returns their count.
-func startSQLiteBacklog(t *testing.T, s *fixture.Service, callTime time.Duration) *atomic.Int64 {
+// startSQLiteBacklog lets each of the handlers work through events of this duration, until the test ends. It returns their count.
+func startSQLiteBacklog(t *testing.T, s *fixture.Service, handlers int, callTime time.Duration) *atomic.Int64 {
 	t.Helper()
 
-	handled, ended := new(atomic.Int64), make(chan struct{})
+	var (
+		handled atomic.Int64
+		loops   sync.WaitGroup
+	)
 
-	go func() {
-		defer close(ended)
+	for range handlers {
+		loops.Go(func() {
+			for t.Context().Err() == nil {
+				_ = s.Handle(fmt.Sprint("order-", handled.Add(1)), func(context.Context) error { <-time.After(callTime); return nil })
+			}
+		})
+	}
 
-		for t.Context().Err() == nil {
-			_ = s.Handle(fmt.Sprint("order-", handled.Add(1)), func(context.Context) error { <-time.After(callTime); return nil })
-		}
-	}()
+	t.Cleanup(loops.Wait)
+	require.Eventually(t, "the backlog", func() bool { return handled.Load() > int64(handlers) })
 
-	t.Cleanup(func() { <-ended })
-	require.Eventually(t, "the backlog", func() bool { return handled.Load() > 1 })
-
-	return handled
+	return &handled
 }
 
 func TestRequestsWriteBesideABacklogOnSQLite(t *testing.T) {
@@ -61,7 +65,7 @@ func TestRequestsWriteBesideABacklogOnSQLite(t *testing.T) {
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
 			s := fixture.New(t, db, fixture.Consumer("billing"))
-			startSQLiteBacklog(t, s, 200*time.Millisecond)
+			startSQLiteBacklog(t, s, 1, 200*time.Millisecond)
 
 			for range 4 {
 				require.OK(t, running.Concurrently(2, func(int) error { return write(t.Context(), s.Inbox.DB(), db.InsertEffect()) }))
@@ -81,6 +85,33 @@ func TestQuickEventsDoNotYieldToALongReportOnSQLite(t *testing.T) {
 
 	go func() { _ = s.Inbox.DB().QueryRowContext(t.Context(), db.SlowQuery()).Scan(new(any)) }()
 
-	handled := startSQLiteBacklog(t, s, 0)
+	handled := startSQLiteBacklog(t, s, 1, 0)
 	require.Eventually(t, "1,000 events", func() bool { return handled.Load() > 1000 })
+}
+
+func TestFewRequestsFailBesideFourBacklogsOnSQLite(t *testing.T) {
+	t.Parallel()
+
+	const requests = 20
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "with the README's busy_timeout", func(t *testing.T, db *testdb.DB) {
+		s := fixture.New(t, db.WithBusyTimeout(t, 5*time.Second), fixture.Consumer("billing"))
+		startSQLiteBacklog(t, s, 4, 200*time.Millisecond)
+
+		var failed atomic.Int32
+
+		require.OK(t, running.Concurrently(requests, func(i int) error {
+			<-time.After(time.Duration(i) * 100 * time.Millisecond) // ten requests a second
+
+			if _, err := s.Inbox.DB().ExecContext(t.Context(), db.InsertEffect(), "request"); err != nil {
+				failed.Add(1)
+			}
+
+			return nil
+		}))
+
+		if failed.Load() > requests/10 {
+			t.Errorf("%d of %d requests have failed", failed.Load(), requests)
+		}
+	})
 }
