@@ -10,7 +10,7 @@
 groups:
   - name: inbox
     rules:
-      # Inbox.Health decides the state; "behind" and "paused" have their own alerts below. The label state is dropped, so that a change
+      # ib.Health decides the state; "behind" and "paused" have their own alerts below. The label state is dropped, so that a change
       # between two problems does not restart the wait. The second term bridges the gaps between the scrapes of a crashing process.
       # The third term keeps a recent problem while no process reports any state, as after a slow scrape or the first crashes.
       - alert: InboxConsumerUnhealthy
@@ -186,7 +186,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: no process has run the upkeep of inbox {{ $labels.inbox }} in the last 15 minutes."
-          description: At least one process must add Inbox.Plugin or call Inbox.Run. Otherwise no records are purged and no partitions are created.
+          description: At least one process must add ib.Plugin or call ib.Run. Otherwise no records are purged and no partitions are created.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxupkeepnotrunning
 
       - alert: InboxUpkeepFailing

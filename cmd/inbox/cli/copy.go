@@ -25,8 +25,8 @@ With --stopped, unprocessed messages and dead letters are copied too. Stop your
 services first, or these messages are handled in both databases.
 
 The source tables are only read. The target tables must exist and contain no
-unfinished events. If their name differs, set INBOX_NEW_TABLE. Follow "Another
-kind of database" in docs/operations.md.`,
+unfinished events. If their name differs, set INBOX_NEW_TABLE. The steps are at
+https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#another-kind-of-database`,
 		Args: cobra.NoArgs,
 		RunE: a.withInbox(func(ctx context.Context, from *inbox.Inbox, _ []string) error {
 			to, err := a.openNew(ctx)

@@ -21,7 +21,7 @@ func (a *app) status() *cobra.Command {
 		Use:   "status",
 		Short: "Show whether each consumer is working, and its unfinished events",
 		Long: `Show whether each consumer is working, its unfinished events, dead letters and
-unpublished messages, the processes with Inbox.Plugin or Inbox.Run, and their
+unpublished messages, the processes with ib.Plugin or ib.Run, and their
 upkeep (the background maintenance).
 READY counts the processes that can receive a consumer's messages. HANDLED,
 FAILED and DUPLICATES cover the last hour. A number with a + is a lower bound.

@@ -20,7 +20,7 @@ func (a *app) unpublished() *cobra.Command {
 		Short: "List handled events whose messages wait to be published",
 		Long: `List handled events whose messages wait to be published, oldest first. Their
 publishing has failed, or has not finished within 30 seconds. A redelivery,
-Inbox.Plugin on the consumer's router, or the subscriber of a stored message
+ib.Plugin on the consumer's router, or the subscriber of a stored message
 tries again. The list includes the copies of dead letters for WithPoisonQueue.
 
 To give up all of a consumer's waiting messages, for every topic:

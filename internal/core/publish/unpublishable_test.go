@@ -27,12 +27,12 @@ func TestMarkRefusal(t *testing.T) {
 		"kafka server: Messages are rejected since there are fewer in-sync replicas than required":                false,
 		"nats: maximum messages exceeded":                                                                         false, // a full stream
 		"nats: maximum bytes exceeded":                                                                            false,
-		"the server refused a message: a queue is full or unavailable":                                            false,
+		"the server rejected a message: a queue is full or unavailable":                                           false,
 		"no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer":  false,
 	} {
 		err := markRejection(errors.Join(errors.New("other"), fmt.Errorf("topic %q: %w", "message too large", errors.New(text))))
 		if errors.Is(err, ErrRejected) != want || WasRejected(err.Error()) != want {
-			t.Errorf("got %q, want a refusal: %t", err, want)
+			t.Errorf("got %q, want a rejection: %t", err, want)
 		}
 	}
 }
