@@ -83,6 +83,26 @@ func (c costTables) insert(ctx context.Context, target gorm.ConnPool, id string)
 	return err
 }
 
+// insertInTransaction is a repository that begins its own transaction. A hand-written inbox passes it the event's transaction instead.
+func (c costTables) insertInTransaction(ctx context.Context, target gorm.ConnPool, id string) error {
+	db, isPool := target.(*sql.DB)
+	if !isPool {
+		return c.insert(ctx, target, id)
+	}
+
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback() //nolint:errcheck // does nothing after the commit
+
+	if err := c.insert(ctx, tx, id); err != nil {
+		return err
+	}
+
+	return tx.Commit()
+}
+
 // plain returns a handler that writes in a transaction.
 func (c costTables) plain(w write) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {

@@ -3,8 +3,12 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/watermill-inbox/inbox/tests/bench/results"
@@ -13,11 +17,7 @@ import (
 // webQuery measures what Inbox.DB adds to an unprepared query outside of a handler. `make bench_released` gives the same figures for
 // a release.
 func webQuery(ctx context.Context, b bench) error {
-	// The time that idle threads take to spin and to wake up would blur a difference of microseconds.
-	processors := runtime.GOMAXPROCS(1)
-	defer runtime.GOMAXPROCS(processors)
-
-	fmt.Printf("\nAdded to a query on the pool: median [min max] of the rounds\n  %-26s %-22s %-22s %s\n", "", "elapsed µs", "CPU µs", "allocs")
+	fmt.Printf("\nAdded to a query on the pool: median [min max] of the rounds\n  %-32s %-22s %-22s %s\n", "", "elapsed µs", "CPU µs", "allocs")
 
 	return b.onCostTables(ctx, func(c costTables) error {
 		ib, err := c.newInbox(ctx)
@@ -26,23 +26,87 @@ func webQuery(ctx context.Context, b bench) error {
 		}
 		defer ib.DB().Close()
 
-		query := inDialect(dialectOf(c.db), `SELECT length($1)`)
-		on := func(db *sql.DB) func(string) error {
-			return func(id string) error {
-				ctx, cancel := context.WithCancel(ctx) // as net/http does
-				defer cancel()
-
-				return db.QueryRowContext(ctx, query, id).Scan(new(int))
-			}
+		text := inDialect(dialectOf(c.db), `SELECT length($1)`)
+		on := func(db *sql.DB) webRequest {
+			return func(ctx context.Context, id string) error { return db.QueryRowContext(ctx, text, id).Scan(new(int)) }
 		}
 
-		if err := b.printSurcharge(ctx, c.driver+", ib.DB()", on(c.inboxDB), on(ib.DB())); err != nil {
+		if err := b.compareInALoop(ctx, c.driver, on(c.inboxDB), on(ib.DB())); err != nil {
 			return err
 		}
 
-		// The pool adds nothing to itself, so this line shows the error of the measurement.
-		return b.printSurcharge(ctx, c.driver+", noise", on(c.inboxDB), on(c.inboxDB))
+		return b.compareInAServer(ctx, c.driver, on(c.inboxDB), on(ib.DB()))
 	})
+}
+
+// webRequest is the work of a request.
+type webRequest func(ctx context.Context, id string) error
+
+// compareInALoop measures only the library's own instructions.
+func (b bench) compareInALoop(ctx context.Context, driver string, onPool, onInbox webRequest) error {
+	// The time that idle threads take to spin and to wake up would blur a difference of microseconds.
+	processors := runtime.GOMAXPROCS(1)
+	defer runtime.GOMAXPROCS(processors)
+
+	return b.printWithNoise(ctx, driver+", in a loop", onPool, onInbox, func(request webRequest, id string) error {
+		ctx, cancel := context.WithCancel(ctx) // as net/http does
+		defer cancel()
+
+		return request(ctx, id)
+	})
+}
+
+// compareInAServer includes what a whole service pays too: each request has a new goroutine, whose stack grows, and threads wake up.
+func (b bench) compareInAServer(ctx context.Context, driver string, onPool, onInbox webRequest) error {
+	var current atomic.Pointer[webRequest]
+
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		request := *current.Load()
+		if err := request(r.Context(), r.URL.Path); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}))
+	defer server.Close()
+
+	return b.printWithNoise(ctx, driver+", in a server", onPool, onInbox, func(request webRequest, id string) error {
+		current.Store(&request)
+
+		return get(ctx, server, id)
+	})
+}
+
+// get sends a request on a new connection, so that the server starts a new goroutine.
+func get(ctx context.Context, server *httptest.Server, path string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL+"/"+path, nil)
+	if err != nil {
+		return err
+	}
+
+	request.Close = true
+
+	response, err := server.Client().Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+
+	if response.StatusCode != http.StatusOK {
+		return errors.New(response.Status)
+	}
+
+	return nil
+}
+
+// printWithNoise also compares the pool with itself, which shows the error of the measurement.
+func (b bench) printWithNoise(ctx context.Context, title string, onPool, onInbox webRequest, send func(webRequest, string) error) error {
+	plain := func(id string) error { return send(onPool, id) }
+	other := func(id string) error { return send(onInbox, id) }
+
+	if err := b.printSurcharge(ctx, title, plain, other); err != nil {
+		return err
+	}
+
+	return b.printSurcharge(ctx, title+", noise", plain, plain)
 }
 
 func (b bench) printSurcharge(ctx context.Context, title string, plain, other func(string) error) error {
@@ -60,7 +124,7 @@ func (b bench) printSurcharge(ctx context.Context, title string, plain, other fu
 	}
 
 	elapsed, used, allocs := rounds.spreads()
-	fmt.Printf("  %-26s %-22s %-22s %.1f\n", title, elapsed, used, allocs.Median)
+	fmt.Printf("  %-32s %-22s %-22s %.1f\n", title, elapsed, used, allocs.Median)
 
 	return nil
 }

@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md and the README from the JSON files in tests/bench.
+// Report makes the tables and charts of docs/performance.md, docs/dev/measurements.md and the README from the JSON files in tests/bench.
 //
 //	go run ./bench/report
 package main
@@ -43,8 +43,8 @@ func publish(root string) (map[string][]byte, error) {
 
 	files := make(map[string][]byte)
 
-	for _, path := range []string{filepath.Join(root, "docs", "performance.md"), filepath.Join(root, "README.md")} {
-		if err := fillPage(files, path, measured); err != nil {
+	for _, page := range []string{"README.md", "docs/performance.md", "docs/dev/measurements.md"} {
+		if err := fillPage(files, filepath.Join(root, page), measured); err != nil {
 			return nil, err
 		}
 	}
