@@ -91,6 +91,10 @@ bench_report: ## Generate the tables and the chart of docs/performance.md from t
 docs_options: ## Generate docs/options.md from the doc comments of the options
 	@cd tests && go test -vet=off -count=1 -run TestOptionsPageIsCurrent ./repository/docs -renew-options
 
+.PHONY: docs_index
+docs_index: ## Generate tests/INDEX.md from the comments of the tests' packages
+	@cd tests && go test -vet=off -count=1 -run TestTheIndexOfTheTestsIsCurrent ./repository/docs -renew-index
+
 .PHONY: up
 up: $(SERVERS) ## Start all servers, print their addresses, and keep them until you leave the shell
 	cd tests && ../$(SERVERS) -- $${SHELL:-sh}

@@ -1,5 +1,5 @@
-// Package partitions_test tests that an event is recorded once, whatever happens to the partitions of the ledger: they
-// are created early or late, dropped, or the ledger is moved into or out of partitions. One process does this, or
+// Package partitions_test tests that an event is recorded once, whatever happens to the partitions of its table: they
+// are created early or late, dropped, or the table is moved into or out of partitions. One process does this, or
 // several, or one that is killed between any two of its statements.
 package partitions_test
 

@@ -1,5 +1,6 @@
 //go:build vitess
 
+// Package vitess_test tests sharded and unsharded keyspaces on a real Vitess cluster, also while it reshards. See .ci/run vitess.
 package vitess_test
 
 import (

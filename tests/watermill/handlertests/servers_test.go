@@ -1,4 +1,4 @@
-// Package handlertests tests inboxtest on database servers, with all drivers.
+// Package handlertests_test tests inboxtest on database servers, with all drivers.
 package handlertests_test
 
 import (
