@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -22,21 +23,26 @@ import (
 func TestAnEventThatAlwaysFailsDoesNotFloodTheDatabase(t *testing.T) {
 	t.Parallel()
 
-	for name, fail := range map[string]func(*sql.DB, *message.Message) error{
-		"with an error": func(*sql.DB, *message.Message) error { return errors.New("malformed") },
-		"with a panic":  func(*sql.DB, *message.Message) error { panic("malformed") },
-		"with a nack":   func(_ *sql.DB, msg *message.Message) error { msg.Nack(); return nil },
-		"in BeginTx": func(db *sql.DB, msg *message.Message) error {
-			_, err := db.BeginTx(msg.Context(), &sql.TxOptions{Isolation: sql.LevelLinearizable})
-
-			return err
-		},
+	for name, c := range map[string]struct {
+		engine testdb.Engine
+		fail   func(*sql.DB, *message.Message) error
+	}{
+		"with an error": {testdb.SQLite, func(*sql.DB, *message.Message) error { return errors.New("malformed") }},
+		"with a panic":  {testdb.SQLite, func(*sql.DB, *message.Message) error { panic("malformed") }},
+		"with a nack":   {testdb.SQLite, func(_ *sql.DB, msg *message.Message) error { msg.Nack(); return nil }},
+		"in BeginTx":    {testdb.PGX, beginSerializable}, // SQLite grants every level
 	} {
+		if c.engine.Dialect == inbox.Postgres && !servers.Included(t, "postgres") {
+			continue
+		}
+
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
+			db := testdb.Open(t, c.engine)
+
 			synctest.Test(t, func(t *testing.T) {
-				s := fixture.New(t, testdb.Open(t, testdb.SQLite))
+				s := fixture.New(t, testdb.Reopen(t, c.engine, db.DSN, db.Schema)) // a pool that lives in the bubble
 				channel, hundredth := gochannel.NewGoChannel(gochannel.Config{}, nil), make(chan time.Time, 1)
 
 				router, err := message.NewRouter(message.RouterConfig{}, nil)
@@ -47,7 +53,7 @@ func TestAnEventThatAlwaysFailsDoesNotFloodTheDatabase(t *testing.T) {
 				router.AddMiddleware(inbox.FailuresOnly(nil), s.Inbox.Middleware)
 				router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
 					if calls.Add(1) < 100 {
-						return fail(s.Inbox.DB(), msg)
+						return c.fail(s.Inbox.DB(), msg)
 					}
 
 					hundredth <- time.Now()
@@ -65,4 +71,13 @@ func TestAnEventThatAlwaysFailsDoesNotFloodTheDatabase(t *testing.T) {
 			})
 		})
 	}
+}
+
+func beginSerializable(db *sql.DB, msg *message.Message) error {
+	tx, err := db.BeginTx(msg.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})
+	if err != nil {
+		return err
+	}
+
+	return tx.Commit()
 }

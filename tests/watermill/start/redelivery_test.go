@@ -19,6 +19,9 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/redis/go-redis/v9"
 
+	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
+	inboxkafka "github.com/watermill-inbox/inbox/brokers/kafka"
+	inboxnats "github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
@@ -74,6 +77,11 @@ var subscriberKinds = map[string]struct {
 	"Bind and DeliverNew":   {"nats", onJetStream(natsgo.Bind("orders", "billing"), natsgo.DeliverNew()), "limit-likely", same, ""},
 	"a wrapped option":      {"nats", onJetStream(wrappedOption{natsgo.AckNone()}), "", same, ""},
 	"the package jetstream": {"nats", onExistingConsumer, "limit-likely", same, ""},
+
+	// The inbox reads no settings of a preset, which marks each of its messages instead; see poison.IsWatched.
+	"the RabbitMQ preset": {"rabbitmq", onRabbitMQPreset, "", same, ""},
+	"the Kafka preset":    {"", onKafkaPreset, "", same, ""},
+	"the NATS preset":     {"nats", onNATSPreset, "", same, ""},
 }
 
 func TestWhetherAMessageComesAgain(t *testing.T) {
@@ -236,6 +244,27 @@ func onExistingConsumer(t *testing.T) message.Subscriber {
 		Conn: conn, ResourceInitializer: jetstream.ExistingConsumer(nil, "billing"), Logger: watermill.NopLogger{},
 	})
 	require.OK(t, err)
+
+	return sub
+}
+
+func onRabbitMQPreset(t *testing.T) message.Subscriber {
+	sub, err := inboxamqp.NewDurableSubscriber(servers.Addr(t, "rabbitmq"), "billing")
+	running.CloseLater(t, sub, err)
+
+	return sub
+}
+
+func onKafkaPreset(t *testing.T) message.Subscriber {
+	sub, err := inboxkafka.NewDurableSubscriber("unused:9092", "billing") // connects only in Subscribe
+	running.CloseLater(t, sub, err)
+
+	return sub
+}
+
+func onNATSPreset(t *testing.T) message.Subscriber {
+	sub, err := inboxnats.NewDurableSubscriber(servers.Addr(t, "nats"), "billing")
+	running.CloseLater(t, sub, err)
 
 	return sub
 }
