@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/console"
 )
 
@@ -114,4 +115,52 @@ func TestAMarkEndsTheAlarmOfAStoppedConsumer(t *testing.T) {
 	requireLacks(t, s.page(t, ""), `class="alarms"`)
 
 	requireHas(t, s.click(t, path, "unmark"), ">down<", `class="alarms"`)
+}
+
+func TestAMarksFormIsRefusedAfterAnotherChange(t *testing.T) {
+	t.Parallel()
+
+	const path = "consumer?name=loyalty"
+
+	for name, c := range map[string]struct {
+		action         string
+		shown, current inbox.ConsumerMark
+	}{
+		"retiring after a new mark":         {"retire", inbox.MarkNone, inbox.MarkScalesToZero},
+		"retiring after the mark's removal": {"retire", inbox.MarkScalesToZero, inbox.MarkNone},
+		"scaling to zero after a new mark":  {"scale-to-zero", inbox.MarkNone, inbox.MarkRetired},
+		"unmarking after another mark":      {"unmark", inbox.MarkRetired, inbox.MarkScalesToZero},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := open(t)
+			s.handle(t, "e1")
+			s.run(t)
+			s.await(t, ">healthy<") // only a consumer with a heartbeat shows its mark
+
+			mark := func(mark inbox.ConsumerMark) {
+				if err := s.MarkConsumer(t.Context(), "loyalty", mark, inbox.Attribution{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			mark(c.shown)
+			outdated := s.form(t, path, c.action)
+			mark(c.current)
+
+			requireHas(t, s.expect(t, http.StatusConflict, c.action, outdated), `href="`+path+`"`)
+
+			health, err := s.Health(t.Context(), 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if got := health.Consumers[0].Mark; got != c.current {
+				t.Errorf("the mark is %q, want %q", got, c.current)
+			}
+
+			s.click(t, path, c.action) // a current form is accepted
+		})
+	}
 }
