@@ -94,32 +94,25 @@ const (
 	holdersUnknown = "unsearched"
 )
 
-// findOtherHolders returns the other consumers that have an event with the id of an erased event, and have not erased
-// it. After scanTimeout, it returns an error with the consumers that it has found so far.
+// findOtherHolders returns the other consumers that still hold the id of an erased event. After scanTimeout, it returns
+// an error with the consumers that it has found so far.
 func (c *console) findOtherHolders(ctx context.Context, erased []inbox.Entry) (consumers []string, err error) {
 	scan, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 
+	ids := make(bridge.ErasedIDs)
 	for _, e := range erased {
-		if e.Event.ID == "" {
-			continue
-		}
-
-		for other, err := range c.ib.Entries(scan, inbox.Filter{EventID: e.Event.ID, Brief: true}) {
-			if err != nil {
-				return consumers, err
-			}
-
-			name := other.Event.Consumer
-			isOther := name != bridge.Printable(e.Event.Consumer)
-
-			if isOther && other.Erasure == nil && !slices.Contains(consumers, name) {
-				consumers = append(consumers, name)
-			}
-		}
+		ids.Add(e.Event.Consumer, e.Event.ID)
 	}
 
-	return consumers, nil
+	held, err := bridge.FindHolders(scan, c.ib, ids, make(bridge.StoredLetters[inbox.Key]))
+	for _, h := range held {
+		consumers = append(consumers, bridge.Printable(h.Consumer))
+	}
+
+	slices.Sort(consumers)
+
+	return slices.Compact(consumers), err
 }
 
 // holdersText describes the result of findOtherHolders, from the query string.

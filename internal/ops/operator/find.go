@@ -85,12 +85,69 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	return entries, err
 }
 
-// KeysOfIDs returns the keys of the events that may have any of these ids, in one scan of the table.
-func (o *Operator) KeysOfIDs(ctx context.Context, ids []string) ([]identity.Key, error) {
-	forms := storedForms(ids...)
+// FindIDs returns the keys of the events with each id, of any consumer and source.
+func (o *Operator) FindIDs(ctx context.Context, ids []string) (map[string][]identity.Key, error) {
+	const brief = true
 
-	return store.Gather(ctx, o.db, func(tx *store.Tx) ([]identity.Key, error) {
-		return o.Search(ctx, tx, forms, identity.Key{}, identity.LastKey)
+	keys, err := o.KeysOfIDs(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+
+	entries, err := o.Find(ctx, keys, brief)
+	if err != nil {
+		return nil, err
+	}
+
+	idsByForm := make(map[string][]string)
+
+	for _, id := range ids {
+		for _, form := range storedForms(id) {
+			idsByForm[form] = append(idsByForm[form], id)
+		}
+	}
+
+	found := make(map[string][]identity.Key)
+
+	for _, e := range entries {
+		for _, id := range idsByForm[e.Event.ID] {
+			named := e.Event
+			named.ID = id
+
+			// Several long ids can share a printable form, so the key decides.
+			if identity.Printable(id) == id || identity.KeyOf(named) == e.Key {
+				found[id] = append(found[id], e.Key)
+			}
+		}
+	}
+
+	return found, nil
+}
+
+// KeysOfIDs returns the keys of the events that may have any of these ids. The index finds an id with a time, and the
+// other ids share one scan of the table.
+func (o *Operator) KeysOfIDs(ctx context.Context, ids []string) ([]identity.Key, error) {
+	type keyRange struct{ lowest, highest identity.Key }
+
+	idsByRange := make(map[keyRange][]string)
+
+	for _, id := range ids {
+		lowest, highest := identity.KeyRange(id)
+		r := keyRange{lowest, highest}
+		idsByRange[r] = append(idsByRange[r], id)
+	}
+
+	return store.Gather(ctx, o.db, func(tx *store.Tx) (keys []identity.Key, err error) {
+		for r, ids := range idsByRange {
+			found, err := o.Search(ctx, tx, storedForms(ids...), r.lowest, r.highest)
+			if err != nil {
+				return nil, err
+			}
+
+			keys = append(keys, found...)
+		}
+
+		return keys, nil
 	})
 }
 

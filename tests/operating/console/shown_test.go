@@ -138,6 +138,24 @@ func TestAnErasure(t *testing.T) {
 				[]string{"1 event erased. Other consumers still hold the same id: <b>mailer."})
 		})
 	}
+
+	testdb.ForEachDialect(t, "names a consumer that has only the letter of a purged event", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db)
+		s.collide(t, "paid")
+
+		require.Eventually(t, "billing's event is purged", func() bool {
+			_, err := s.ib.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			return len(testdb.Entries(t, s.ib, inbox.Filter{EventID: "e1"})) == 0
+		})
+
+		testdb.Bury(t, s.ib, "mailer", "orders", errors.New("declined"), message.NewMessage("e1", nil))
+
+		result := get(s, submit(t, s, "erase", formOf(get(s, "search?consumer=mailer"), "erase")))
+		require.Equal(t, "the result", findAll(result, `role="status">([^<]+)`),
+			[]string{"1 event erased. Other consumers still hold the same id: billing."})
+	})
 }
 
 func TestAPausesFormIsRefusedAfterAnotherChange(t *testing.T) {
