@@ -89,6 +89,10 @@ func TestHelpFitsIntoATerminal(t *testing.T) {
 	for _, command := range append(commands, []string{"", "archive search"}) {
 		out, _ := s.run(t, done, append([]string{"help"}, strings.Fields(command[1])...)...)
 		for line := range strings.Lines(out) {
+			if strings.HasPrefix(line, "https://") && !strings.Contains(line, " ") { // a URL cannot be wrapped
+				continue
+			}
+
 			if n := utf8.RuneCountInString(line) - 1; n > 80 && command[1] != "completion" { // cobra's own
 				t.Errorf("help %s: %q has %d columns", command[1], line, n)
 			}
