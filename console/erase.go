@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -21,7 +20,7 @@ func erase(c *console, r *http.Request, shown []inbox.Entry, result url.Values) 
 		return 0, err
 	}
 
-	unrecorded, err := c.countUnrecorded(r.Context(), keysOf(shown))
+	unrecorded, err := c.countUnrecorded(r.Context(), shown)
 	if err != nil {
 		return 0, err
 	}
@@ -128,8 +127,11 @@ func holdersText(query url.Values) (text string) {
 	return text
 }
 
-// countUnrecorded counts the keys that have no record, but results of Once or an error in a heartbeat.
-func (c *console) countUnrecorded(ctx context.Context, keys []inbox.Key) (int64, error) {
+// countUnrecorded counts the events that have no record, but results of Once or an error in a heartbeat.
+func (c *console) countUnrecorded(ctx context.Context, shown []inbox.Entry) (int64, error) {
+	isRecorded := func(e inbox.Entry) bool { return e.State != "" }
+	keys := keysOf(slices.DeleteFunc(slices.Clone(shown), isRecorded))
+
 	withResults, err := bridge.FindUnrecorded(ctx, c.ib, keys...)
 	if err != nil {
 		return 0, err
@@ -150,7 +152,5 @@ func (c *console) countUnrecorded(ctx context.Context, keys []inbox.Key) (int64,
 		}
 	}
 
-	recorded, err := c.entriesByKey(ctx, slices.Collect(maps.Keys(unrecorded))...)
-
-	return int64(len(unrecorded) - len(recorded)), err
+	return int64(len(unrecorded)), nil
 }
