@@ -30,7 +30,7 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 	f.scope.addTo(c)
 	c.Flags().StringVar(&f.errorText, "error", "", "only events whose last error contains this `text`")
 	c.Flags().BoolVar(&f.ignoreCase, "ignore-case", false, "match --error in any case, as the console does")
-	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains this `text`")
+	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains exactly this `text`")
 
 	if state != inbox.StateDead {
 		return
