@@ -80,7 +80,7 @@ func claimWithIdleLimit(w *world) (store.Keys, error) {
 	require.OK(w.t, err)
 
 	limit, err := store.Get[string](w.ctx, tx, "SHOW idle_in_transaction_session_timeout")
-	require.Equal(w.t, "the idle limit", limit, "1h")
+	require.Equal(w.t, "the idle limit", limit, "75min")
 
 	return nil, err
 }

@@ -176,8 +176,9 @@ func TestAHostThatVanishesBeforeItsAnswerCostsNoEvent(t *testing.T) {
 func TestAShortBlackoutRepeatsNoHandler(t *testing.T) {
 	t.Parallel()
 
-	// The pause moves the blackout against the watch's checks and the kernel's keepalive probes.
-	for _, pause := range []time.Duration{0, 1, 14} {
+	// The pause moves the blackout against the watch's checks and the kernel's keepalive probes. With -real-time, a blackout
+	// after 11 s also delays the first ping, so the server's idle limit has the least time left.
+	for _, pause := range []time.Duration{0, 1, 11, 14} {
 		t.Run(fmt.Sprintf("after %d s", pause), func(t *testing.T) {
 			t.Parallel()
 
