@@ -22,8 +22,8 @@ import (
 //nolint:paralleltest // changes the durations of all new inboxes, because the sql.DB of pgxinbox.New is out of reach
 func TestHangingConnectsOnAPgxPoolPoisonNoEvent(t *testing.T) {
 	usual := timing.For(nil)
-	defer timing.Set(nil, func(d *timing.Durations) { *d = usual })
 
+	t.Cleanup(func() { timing.Set(nil, func(d *timing.Durations) { *d = usual }) })
 	timing.Set(nil, func(d *timing.Durations) { d.ProbeTimeout = 500 * time.Millisecond })
 
 	onJoined := func(ctx context.Context, a *adopter) error { return a.Inbox.DB().PingContext(ctx) }
