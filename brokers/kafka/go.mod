@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.63.0
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20270108114735-c1a6a83e9cdc
+	github.com/watermill-inbox/inbox v0.0.0-20270108141326-c3fed532f9f4
 )
 
 require (
