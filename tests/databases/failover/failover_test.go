@@ -48,7 +48,8 @@ type shop struct {
 	poisoned func() []*message.Message
 	calls    atomic.Int64
 
-	probeTimeout time.Duration
+	probeTimeout  time.Duration
+	withoutPlugin bool // so that no background work changes the number of idle connections
 }
 
 func wired(t *testing.T, db *testdb.DB) *shop {
@@ -79,7 +80,11 @@ func (s *shop) start(size int, before, after func(context.Context), opts ...inbo
 	require.OK(t, err)
 
 	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), s.Inbox.Middleware, middleware.Timeout(handlerTimeout))
-	router.AddPlugin(s.Inbox.Plugin)
+
+	if !s.withoutPlugin {
+		router.AddPlugin(s.Inbox.Plugin)
+	}
+
 	router.AddConsumerHandler("billing", "orders", s.orders, func(msg *message.Message) error {
 		s.calls.Add(1)
 
@@ -170,6 +175,15 @@ func TestAFreezeThatEndsDuringTheProbePoisonsNothing(t *testing.T) {
 		s.start(smallPool, once(s.line.Hush), once(func() { time.AfterFunc(probeTimeout-time.Second, s.line.Speak) }))
 		s.requireHandled()
 	})
+
+	// database/sql keeps two idle connections by default.
+	testdb.ForEach(t, engines, "with one other connection", func(t *testing.T, db *testdb.DB) {
+		s := wired(t, db)
+		s.withoutPlugin = true
+		thaw := once(func() { time.AfterFunc(probeTimeout-time.Second, s.line.Speak) })
+		s.start(2, once(s.line.Hush), thaw, inbox.WithoutPreparedStatements())
+		s.requireHandled()
+	})
 }
 
 func TestAHealthyDatabaseExcusesNothing(t *testing.T) {
@@ -194,6 +208,17 @@ func TestAHealthyDatabaseExcusesNothing(t *testing.T) {
 		s := wired(t, db)
 		delayNext := func(context.Context) { s.line.DelayOnce("inbox_probe", probeTimeout/2) }
 		s.start(smallPool, func(ctx context.Context) { <-ctx.Done() }, delayNext)
+		requirePoisoned(s)
+		require.Equal(t, "calls", s.calls.Load(), 1)
+	})
+
+	// The timeout closes the only connection.
+	testdb.ForEach(t, engines, "a slow statement, even if the probe is slow to connect", func(t *testing.T, db *testdb.DB) {
+		s := wired(t, db)
+		s.withoutPlugin = true
+		query := func(ctx context.Context) { _, _ = s.Inbox.DB().ExecContext(ctx, s.SlowQuery()) } // the write then fails too
+		delayNext := func(context.Context) { s.line.DelayOnce("inbox_probe", probeTimeout/2) }
+		s.start(1, query, delayNext, inbox.WithoutPreparedStatements())
 		requirePoisoned(s)
 		require.Equal(t, "calls", s.calls.Load(), 1)
 	})

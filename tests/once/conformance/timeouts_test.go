@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -160,6 +161,26 @@ func TestTxTimeout(t *testing.T) {
 		}
 
 		db.RequireOnce(t, "e1")
+	})
+}
+
+// pgx closes its connection when a statement's context ends, but does not tell database/sql. A request that waits for a
+// full pool fails with "bad connection" after it has got three closed connections.
+func TestAStatementThatTimesOut(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Postgres, "leaves no closed connection in the pool", func(t *testing.T, db *testdb.DB) {
+		s := fixture.New(t, db, fixture.Consumer(billing))
+		db.SetMaxOpenConns(1)
+
+		err := s.Handle("e1", func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, short)
+			defer cancel()
+
+			return s.Inbox.DB().QueryRowContext(ctx, db.SlowQuery()).Scan(new(string))
+		})
+		require.Equal(t, "the handler has failed", err != nil, true)
+		require.Equal(t, "open connections", db.Stats().OpenConnections, 0)
 	})
 }
 
