@@ -35,6 +35,7 @@ func Example() {
 
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
+	db.SetConnMaxIdleTime(time.Minute)
 
 	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(30*24*time.Hour))
 	if err != nil {

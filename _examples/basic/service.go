@@ -32,10 +32,11 @@ func newService(ctx context.Context, env environment, publisher message.Publishe
 
 	// The pool is larger than the messages in flight: 16 for each of the three subscribers.
 	db.SetMaxOpenConns(50)
-	db.SetMaxIdleConns(50) // with the default of 2, the pool keeps reconnecting
+	db.SetMaxIdleConns(50)             // each running handler holds a connection
+	db.SetConnMaxIdleTime(time.Minute) // returns the connections of a burst
 	ib := must(inbox.New(db, env.dialect))
-	check(ib.Migrate(ctx))
-	db = ib.DB() // after the pool's settings, and before any repository
+	check(ib.Migrate(ctx)) // creates the inbox's tables
+	db = ib.DB()           // after the pool's settings, and before any repository
 	repo := NewRepository(db)
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
 	router.AddMiddleware(inbox.FailuresOnly(poisonQueue), retry.Middleware, ib.Middleware, timeout)

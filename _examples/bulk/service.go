@@ -23,6 +23,7 @@ const (
 func newInbox(ctx context.Context, db *sql.DB, opts ...inbox.Option) (*inbox.Inbox, error) {
 	db.SetMaxOpenConns(20)
 	db.SetMaxIdleConns(20)
+	db.SetConnMaxIdleTime(time.Minute)
 
 	opts = append(opts,
 		inbox.WithTable("bulk_example.inbox"),

@@ -60,6 +60,7 @@ func newService(ctx context.Context, env *environment, p problem) (s *service, e
 	// The in-memory broker delivers any number of messages at once. On a slow machine each would open a connection.
 	s.pool.SetMaxOpenConns(maxConnections)
 	s.pool.SetMaxIdleConns(maxConnections)
+	s.pool.SetConnMaxIdleTime(time.Minute)
 
 	patient := metrics.WithScrapeTimeout(patience) // on a busy machine, a slow query is no outage
 

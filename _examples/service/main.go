@@ -78,7 +78,8 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 	defer db.Close()
 
 	db.SetMaxOpenConns(poolSize)
-	db.SetMaxIdleConns(poolSize) // with the default of 2, the pool keeps reconnecting
+	db.SetMaxIdleConns(poolSize)       // with the default of 2, the pool keeps reconnecting
+	db.SetConnMaxIdleTime(time.Minute) // returns the connections of a burst
 
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewDBStatsCollector(db, "shop"))

@@ -19,7 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// pgxRepository is on either of the README's two pools.
+// pgxRepository is on either of the guide's two pools.
 type pgxRepository interface {
 	Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error)
 }
@@ -35,13 +35,13 @@ func applyPgxDiff(ctx context.Context, pool *pgxpool.Pool, check func(error)) (*
 	return ib, repo
 }
 
-func TestReadmeDiffForAPgxPoolIsTheTestedCode(t *testing.T) {
+func TestTheGuidesDiffForAPgxPoolIsTheTestedCode(t *testing.T) {
 	t.Parallel()
 
-	diffs := strings.Split(readReadme(t), "```diff\n")
-	require.Equal(t, "the README's diffs", len(diffs)-1, 2)
+	diffs := strings.Split(readPage(t, guidePage), "```diff\n")
+	require.Equal(t, "the guide's diffs", len(diffs)-1, 1)
 
-	diff, _, _ := strings.Cut(diffs[2], "```")
+	diff, _, _ := strings.Cut(diffs[1], "```")
 	_, wiring, _ := strings.Cut(diff, "@@\n")
 
 	source, err := os.ReadFile("diff_pgx_test.go")

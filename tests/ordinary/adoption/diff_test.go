@@ -14,26 +14,32 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-func readReadme(t *testing.T) string {
+const (
+	readmePage = "README.md"
+	guidePage  = "docs/getting-started.md"
+)
+
+func readPage(t *testing.T, page string) string {
 	t.Helper()
 
-	readme, err := os.ReadFile("../../../README.md")
+	text, err := os.ReadFile("../../../" + page)
 	require.OK(t, err)
 
-	return string(readme)
+	return string(text)
 }
 
-// wiring is one of the README's calls of AddMiddleware.
+// wiring is a call of AddMiddleware in the README or the guide.
 type wiring struct {
 	name    string
+	page    string
 	pattern string // finds the call's line and its arguments
 	before  string // the service's call before it has the inbox
 }
 
 var (
-	ordinary        = wiring{name: "ordinary", pattern: `\n\+(router\.AddMiddleware\((.*)\).*\n)`}
+	ordinary        = wiring{name: "ordinary", page: readmePage, pattern: `\n\+(router\.AddMiddleware\((.*)\).*\n)`}
 	withPoisonQueue = wiring{
-		name: "with a poison queue", pattern: `\n(router\.AddMiddleware\((.*)\)\n)`,
+		name: "with a poison queue", page: guidePage, pattern: `\n(router\.AddMiddleware\((.*poisonQueue.*)\)\n)`,
 		before: "router.AddMiddleware(uncancelled(poisonQueue), retry.Middleware, timeout)\n",
 	}
 )
@@ -41,19 +47,19 @@ var (
 func (w wiring) call(t *testing.T) (line string, middlewares []string) {
 	t.Helper()
 
-	match := regexp.MustCompile(w.pattern).FindStringSubmatch(readReadme(t))
+	match := regexp.MustCompile(w.pattern).FindStringSubmatch(readPage(t, w.page))
 	if match == nil {
-		t.Fatalf("the README lacks the wiring %q", w.name)
+		t.Fatalf("%s lacks the wiring %q", w.page, w.name)
 	}
 
 	return match[1], strings.Split(match[2], ", ")
 }
 
-// readmeDiff returns the README's first diff. Its lines are not indented, and a line "@@" separates its hunks.
+// readmeDiff returns the README's diff. Its lines are not indented, and a line "@@" separates its hunks.
 func readmeDiff(t *testing.T) string {
 	t.Helper()
 
-	_, rest, found := strings.Cut(readReadme(t), "```diff\n")
+	_, rest, found := strings.Cut(readPage(t, readmePage), "```diff\n")
 	require.Equal(t, "the README has a diff", found, true)
 
 	diff, _, _ := strings.Cut(rest, "```")

@@ -25,7 +25,7 @@ func TestReadmeDiffPoisonsNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
 
 	_, middlewares := withPoisonQueue.call(t)
-	require.Equal(t, "the README shows where Timeout belongs", slices.Contains(middlewares, "timeout"), true)
+	require.Equal(t, "the guide shows where Timeout belongs", slices.Contains(middlewares, "timeout"), true)
 	requireNothingPoisoned(t, middlewares, 0)
 }
 

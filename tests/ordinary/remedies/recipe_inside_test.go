@@ -8,7 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// saveInTx is the slow handler's last step. save has the handler's writes, and m is the middleware.
+// saveInTx is the handler's last step. save has the handler's writes, and m is the middleware.
 func saveInTx(msg *message.Message, m message.HandlerMiddleware, save message.HandlerFunc) error {
 	return inbox.InTx(msg.Context(), func(*sql.Tx) error {
 		_, err := m(save)(msg)

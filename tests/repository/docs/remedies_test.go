@@ -25,7 +25,7 @@ var mainPages = []string{
 
 // referenceSections are the sections of those pages whose tables give no advice, or which other suites test.
 var referenceSections = []string{
-	"README.md#guarantees", "README.md#performance", "README.md#documentation",
+	"README.md#performance", "README.md#documentation",
 	"docs/outputs.md#when-publishing-fails",                    // tests/ordinary/poisonqueue
 	"docs/data-layers.md#limits-of-withautojoin",               // tests/once/autojoin
 	"docs/shutdown.md#if-a-cancelled-handler-returns-nil",      // tests/watermill/start
