@@ -17,16 +17,21 @@ func TestTimeout(t *testing.T) {
 
 	const short = 2 * time.Second // long enough to begin the transaction and write the effect
 
-	// sleepy returns a handler that waits in the database, for longer than any timeout, in its first run.
-	sleepy := func(contexts *[]error) func(run int, msg *message.Message) error {
+	// sleepy returns a handler whose first run waits in the database until the timeout.
+	sleepy := func(t *testing.T, s *station, contexts *[]error) func(run int, msg *message.Message) error {
 		return func(run int, msg *message.Message) error {
 			*contexts = append(*contexts, msg.Context().Err())
 
-			if run == 1 {
-				return exec(msg, "SELECT pg_sleep(60)")
+			if run > 1 {
+				return nil
 			}
 
-			return nil
+			err := exec(msg, s.db.SlowQuery())
+			if msg.Context().Err() == nil {
+				t.Errorf("the query ended before the timeout, with %v", err)
+			}
+
+			return err
 		}
 	}
 
@@ -38,7 +43,7 @@ func TestTimeout(t *testing.T) {
 			ib       = s.db.New(t)
 			l        log
 			contexts []error
-			w        = s.work(sleepy(&contexts))
+			w        = s.work(sleepy(t, s, &contexts))
 		)
 
 		s.start(t, w, l.middleware, retry(1).Middleware, ib.Middleware, middleware.Timeout(short))
@@ -76,13 +81,7 @@ func TestTimeout(t *testing.T) {
 			ib  = s.db.New(t)
 			all log
 			l   log
-			w   = s.work(func(run int, msg *message.Message) error {
-				if run == 1 {
-					return exec(msg, "SELECT pg_sleep(60)")
-				}
-
-				return nil
-			})
+			w   = s.work(sleepy(t, s, new([]error)))
 		)
 
 		s.start(t, w, l.middleware, retry(2).Middleware, all.middleware, middleware.Timeout(short), ib.Middleware)

@@ -14,22 +14,23 @@ import (
 func TestAPendingMigrationOnASlowDatabaseStarts(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.Default())
-	db.SetDuration(t, "ProbeTimeout", time.Second)
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "while a migration locks its table", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "ProbeTimeout", time.Second)
 
-	ib := db.New(t)
-	db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" DROP COLUMN fingerprint")
-	db.Exec(t, "DELETE FROM "+db.Table("inbox_migrations")+" WHERE version > 1")
+		ib := db.New(t)
+		db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" DROP COLUMN fingerprint")
+		db.Exec(t, "DELETE FROM "+db.Table("inbox_migrations")+" WHERE version > 1")
 
-	// Only the second inspection reads this table.
-	migration, err := db.BeginTx(t.Context(), nil)
-	require.OK(t, err)
+		// Only the second inspection reads this table.
+		migration, err := db.BeginTx(t.Context(), nil)
+		require.OK(t, err)
 
-	defer func() { require.OK(t, migration.Rollback()) }()
+		defer func() { require.OK(t, migration.Rollback()) }()
 
-	_, err = migration.Exec("LOCK TABLE " + db.Table("inbox_migrations"))
-	require.OK(t, err)
-	require.OK(t, ib.Plugin(running.NewRouter(t)))
+		_, err = migration.Exec("LOCK TABLE " + db.Table("inbox_migrations"))
+		require.OK(t, err)
+		require.OK(t, ib.Plugin(running.NewRouter(t)))
+	})
 }
 
 func TestARequestWaitsForSQLiteWithoutABusyTimeout(t *testing.T) {

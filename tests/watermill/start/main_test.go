@@ -26,7 +26,13 @@ type service struct {
 func newService(t *testing.T, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{fixture.New(t, testdb.OpenWithEffects(t, testdb.Default()), opts...), running.NewRouter(t)}
+	return newServiceOn(t, testdb.Default(), opts...)
+}
+
+func newServiceOn(t *testing.T, engine testdb.Engine, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := &service{fixture.New(t, testdb.OpenWithEffects(t, engine), opts...), running.NewRouter(t)}
 	s.router.AddPlugin(s.Inbox.Plugin)
 
 	return s

@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -47,10 +48,14 @@ func (s *service) addHandlers(sub message.Subscriber, first, last int) {
 func TestThePoolOfWatermillSQLsSubscribers(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") { // watermill-sql has no schema for SQLite
+		return
+	}
+
 	const limit, name, fix = 4, "exhausted-pool", "give these subscribers a pool of their own"
 
 	onOwnPool := func(t *testing.T, opts ...inbox.Option) (*service, message.Subscriber) {
-		s := newService(t, opts...)
+		s := newServiceOn(t, testdb.PQ, opts...)
 		s.SetMaxOpenConns(limit)
 
 		return s, sqlTopics{s.DB}.subscriber(t, watermillsql.BeginnerFromStdSQL(s.DB.DB))
