@@ -29,8 +29,11 @@ jobs:
       matrix:
         stage: ${{ fromJSON(needs.stages.outputs.names) }}
     runs-on: ubuntu-24.04
+    # These stages unpack servers of newer Debian releases, from the mirror in the machine's apt settings.
+    container: ${{ contains(fromJSON('["newest-databases", "newest-rabbitmq", "mysql"]'), matrix.stage) && 'buildpack-deps:bookworm' || '' }}
     timeout-minutes: 60
     steps:
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # in a container, another user owns the checkout
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # tests build earlier commits
@@ -42,10 +45,9 @@ jobs:
         with:
           distribution: temurin
           java-version: "25"
-      - name: Install Maven 3.10
-        run: |
-          curl -sSfL https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/3.10.3/apache-maven-3.10.3-bin.tar.gz | tar -xz -C "$RUNNER_TEMP"
-          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: "3.10.3"
       - uses: mamba-org/setup-micromamba@v2 # installs the MySQL servers
       - name: Pin the merge result, in this checkout only
         if: github.event_name == 'pull_request'

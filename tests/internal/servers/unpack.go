@@ -19,11 +19,6 @@ func unpackFromDebian(ctx context.Context, out io.Writer, suite, pkg, dir, adapt
 	}
 	fmt.Fprintf(out, "downloading %s from Debian %s, up to a minute\n", pkg, suite)
 
-	if _, err := os.Stat("/usr/share/keyrings/debian-archive-keyring.gpg"); err != nil { // as on Ubuntu
-		if err := installDebian(ctx, []string{"debian-archive-keyring"}); err != nil {
-			return err
-		}
-	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
