@@ -48,8 +48,9 @@ NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
 CLOUD     = github.com/aws github.com/Azure cloud.google.com google.golang.org/api github.com/envoyproxy github.com/apache/arrow-go
 UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
-# often saves the compiler and the tests about 15 % of their time.
-SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
+# often saves the compiler and the tests about 15 % of their time. Only the race detector needs a C compiler.
+SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(RACE)" CGO_ENABLED=$(if $(RACE),1,0) \
+	GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p $(PACKAGES_AT_ONCE) -count=$(COUNT) -run "$(RUN)" -timeout 30m
 
@@ -72,12 +73,12 @@ install = $(SETTINGS) go build ./tests/internal/... & $(SERVERS) $(1) -install; 
 .PHONY: test
 test: RACE =
 test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
-test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
+test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite and NATS; needs only Go
 	@$(call install,-with nats)
-	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
+	@$(SERVERS) -with nats -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(or $(SUITES),$(QUICK))
 
-FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
+FULL_ADDS = make test_full adds -race, PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
 	pairs of faults, large tables, whole services, the command line, the archive, the metrics, the examples and the docs.
 
 .PHONY: test_full

@@ -8,8 +8,7 @@
 // it is zero). A variable that is set already means
 // that such a server runs elsewhere: it is used, and none is started.
 //
-// The servers in -optional are added only if they are installed already. With -install instead of a command, it installs the
-// servers and ends.
+// With -install instead of a command, it installs the servers and ends.
 package main
 
 import (
@@ -27,10 +26,9 @@ import (
 
 func main() {
 	with := flag.String("with", strings.Join(servers.Names(), ","), "comma-separated `servers` to run")
-	optional := flag.String("optional", "", "comma-separated `servers` to run if they are installed")
 	install := flag.Bool("install", false, "install the servers without running them")
 	flag.Usage = func() {
-		fmt.Fprintln(flag.CommandLine.Output(), "usage: servers [-with SERVERS] [-optional SERVERS] (-install | -- COMMAND ARGS...)")
+		fmt.Fprintln(flag.CommandLine.Output(), "usage: servers [-with SERVERS] (-install | -- COMMAND ARGS...)")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
@@ -42,14 +40,7 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 
-	names := strings.Split(*with, ",")
-	for name := range strings.SplitSeq(*optional, ",") {
-		if servers.Installed(name) {
-			names = append(names, name)
-		}
-	}
-
-	code, err := run(ctx, names, flag.Args())
+	code, err := run(ctx, strings.Split(*with, ","), flag.Args())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "servers:", err)
 	}

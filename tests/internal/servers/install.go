@@ -56,12 +56,6 @@ var debianPackages = map[string]struct {
 	}},
 }
 
-// Installed reports whether the machine has the programs of a server that comes from Debian.
-func Installed(name string) bool {
-	d, ok := debianPackages[name]
-	return ok && d.installed() == nil
-}
-
 // Ensure installs whatever the named servers need and the machine lacks:
 // packages of Debian (or Ubuntu) with apt-get, through sudo if this process
 // does not run as root, and the jars of Kafka with Maven. It prints a line to

@@ -25,7 +25,7 @@ func installNATS(ctx context.Context, out io.Writer) error {
 	fmt.Fprintf(out, "building nats-server %s, about a minute\n", version)
 
 	// The standard library has the flags of make test, which then finds it compiled. Optimising the server takes longer than it saves.
-	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOGC=400", "GOBIN="+filepath.Dir(path), "go", "install",
+	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "CGO_ENABLED=0", "GOGC=400", "GOBIN="+filepath.Dir(path), "go", "install",
 		"-gcflags=all=-dwarf=false", "-gcflags=github.com/nats-io/...=-dwarf=false -N -l", "-ldflags=-s -w", "github.com/nats-io/nats-server/v2@v"+version)
 }
 
