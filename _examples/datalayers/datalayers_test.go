@@ -2,7 +2,9 @@ package datalayers
 
 import (
 	"context"
+	"database/sql"
 	"errors"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -197,18 +199,26 @@ func chargeInBatches(t *testing.T, db database, charge message.NoPublishHandlerF
 
 var errAfterWork = errors.New("failed after the work")
 
-func TestARefusalNamesTheCallerOfSqlcsCode(t *testing.T) {
+func TestARefusalNamesTheCallerOfGeneratedCode(t *testing.T) {
 	t.Parallel()
 
-	db := newDatabase(t, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
-	queries := billing.New(db.Inbox.DB())
+	for generator, write := range map[string]func(db *sql.DB) error{
+		"sqlc": func(db *sql.DB) error {
+			return billing.New(db).CreateCharge(context.Background(), billing.CreateChargeParams{OrderID: "1"})
+		},
+		"ent": func(db *sql.DB) error {
+			client := ent.NewClient(ent.Driver(entsql.OpenDB(dialect.SQLite, db)))
+			_, err := client.Charge.Delete().Exec(context.Background())
 
-	_, err := db.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) {
-		return nil, queries.CreateCharge(context.Background(), billing.CreateChargeParams{OrderID: "1"})
-	})(newOrder())
+			return err
+		},
+	} {
+		db := newDatabase(t, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 
-	if !errors.Is(err, inbox.ErrRefused) || !strings.Contains(err.Error(), "datalayers_test.go:") {
-		t.Fatalf("got %v, want a refusal that names this file", err)
+		_, err := db.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, write(db.Inbox.DB()) })(newOrder())
+		if !errors.Is(err, inbox.ErrRefused) || !regexp.MustCompile(` at \S*datalayers_test.go:\d+ lacks `).MatchString(err.Error()) {
+			t.Errorf("%s: got %v, want a refusal that names only this file", generator, err)
+		}
 	}
 }
 
