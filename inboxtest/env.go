@@ -14,6 +14,7 @@ import (
 	_ "modernc.org/sqlite" // for New
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Env is a database with an inbox, for one test at a time.
@@ -88,6 +89,7 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 	}
 
 	t.Cleanup(func() { _ = env.Inbox.DB().Close() })
+	bridge.RememberNothing(env.Inbox) // tests with different handlers may share a table and a consumer
 
 	if err := errors.Join(env.observePublishers(), env.Inbox.Migrate(context.Background())); err != nil {
 		t.Fatalf("inboxtest: %v", err)

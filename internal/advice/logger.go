@@ -12,7 +12,7 @@ import (
 )
 
 // DefaultLogger sends errors and the lines of the catalogue to [slog.Default], each at its level. It drops everything
-// else, so a healthy service logs nothing.
+// else, so a healthy service logs only a few notices.
 type DefaultLogger struct {
 	watermill.NopLogger
 	fields watermill.LogFields

@@ -241,7 +241,7 @@ func (c levelCase) test(t *testing.T, db *testdb.DB) {
 
 	require.Equal(t, "a consumer's first event is right", slices.Contains(whileLearning, as("billing")), true)
 	require.Equal(t, "its second event", as("billing"), fixed[c.chosen])
-	require.Equal(t, "the level has changed", log.Count("at this isolation level") > 0, c.chosen != sql.LevelRepeatableRead)
+	require.Equal(t, "the level has changed", log.Count("needs another isolation level") > 0, c.chosen != sql.LevelRepeatableRead)
 
 	if c.chosen == sql.LevelSerializable {
 		log.RequireOneWarning(t, serializing, "WithoutTx")

@@ -1,9 +1,11 @@
 package process
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/core/isolation"
+	"github.com/watermill-inbox/inbox/internal/core/lesson"
 	"github.com/watermill-inbox/inbox/internal/core/throttle"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
@@ -22,6 +24,9 @@ type consumer struct {
 	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
 	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // batches omit savepoints once this is 0, see cautiousCalls
+
+	recalled sync.Once                     // see recallLesson
+	saved    atomic.Pointer[lesson.Lesson] // the lesson when it was last read or saved
 
 	isolation isolation.Needs
 	throttle  throttle.Throttle

@@ -21,14 +21,8 @@ import (
 var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
 	"which aborted the transaction")
 
-// ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
-// It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
-var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
-	"and the inbox calls the handler again")
-
-// errMustRetryInTx replaces ErrMustRetry in an inbox.InTx without the middleware. The inbox cannot end the context of
-// such code, so the error has to end its retry loop.
-var errMustRetryInTx = fmt.Errorf("%w: %w", ErrMustRetry, context.Canceled)
+// ErrMustRetry is in the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue")
 
 // ErrEarlierStatement is in the error of every call, and of the commit, after a statement that its context has
 // interrupted. On a pool, only that statement would have failed. It matches context.Canceled even after a timeout,
@@ -100,10 +94,35 @@ func (s *Session) failForRetry(reason error) {
 	}
 
 	s.fail(reason)
-	s.mustRetry = true
+	s.mustRetry = fmt.Errorf("%w, because %s; return this error, and the inbox calls the handler again",
+		ErrMustRetry, describeCause(reason))
 
 	if interrupt, ok := s.interrupt.Load().(context.CancelCauseFunc); ok {
-		interrupt(ErrMustRetry)
+		interrupt(s.mustRetry)
+	}
+}
+
+// RetryCause says why the session has failed with [ErrMustRetry].
+func (s *Session) RetryCause() string { return describeCause(s.knownFailure()) }
+
+// describeCause neither quotes the reason nor uses a word such as "deadlock", so that a repository's own retry loop
+// does not repeat the statement.
+func describeCause(reason error) string {
+	switch {
+	case errors.Is(reason, errIgnoredFailure):
+		return "the handler went on after a failed statement"
+	case errors.As(reason, new(*IsolationError)):
+		return "the handler needs another isolation level"
+	case errors.Is(reason, errOvertaken):
+		return "the handler's goroutines have overlapping transactions"
+	case errors.As(reason, new(gaveWay)):
+		return "other work was waiting for the handler"
+	case errors.Is(reason, errCommitInBatch), errors.Is(reason, errNoSavepoint):
+		return "the handler needs a transaction of its own"
+	case errors.Is(reason, ErrRefusedConn):
+		return "a hook of the pool has refused the session"
+	default:
+		return "the database has stopped it"
 	}
 }
 
@@ -130,12 +149,13 @@ func (s *Session) handlerError() error {
 	err := s.check()
 
 	switch {
-	case !s.mustRetry:
+	case s.mustRetry == nil:
 		return err
 	case s.interrupt.Load() == nil:
-		return errMustRetryInTx
+		// The inbox cannot end the context of an InTx without the middleware, so the error has to end its retry loop.
+		return fmt.Errorf("%w: %w", s.mustRetry, context.Canceled)
 	default:
-		return ErrMustRetry
+		return s.mustRetry
 	}
 }
 
@@ -150,7 +170,7 @@ func (s *Session) Explain(returned error) error {
 
 	s.takeReported()
 	switch {
-	case !s.mustRetry:
+	case s.mustRetry == nil:
 		return returned
 	case returned == nil || errors.Is(s.failure, returned):
 		return s.failure

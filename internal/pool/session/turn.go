@@ -76,7 +76,7 @@ func (sc *Scope) checkUsable(ctx context.Context) error {
 	sp := sc.savepoint
 
 	switch {
-	case ctx.Err() != nil && !sc.session.mustRetry: // ErrMustRetry explains why the handler's context has ended
+	case ctx.Err() != nil && sc.session.mustRetry == nil: // ErrMustRetry explains why the handler's context has ended
 		return ctx.Err()
 	case sc.session.failure != nil:
 		return sc.session.handlerError()

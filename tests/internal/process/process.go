@@ -30,13 +30,20 @@ type Process struct {
 func Start(t testing.TB, variable string, spec any) *Process {
 	t.Helper()
 
-	encoded, err := json.Marshal(spec)
-	require.OK(t, err)
-
 	self, err := os.Executable()
 	require.OK(t, err)
 
-	cmd := exec.Command(self)
+	return StartProgram(t, self, variable, spec)
+}
+
+// StartProgram is Start for another build of the test's binary.
+func StartProgram(t testing.TB, program, variable string, spec any) *Process {
+	t.Helper()
+
+	encoded, err := json.Marshal(spec)
+	require.OK(t, err)
+
+	cmd := exec.Command(program)
 	cmd.Env = append(os.Environ(), variable+"="+string(encoded))
 	cmd.Stderr = os.Stderr
 

@@ -20,14 +20,14 @@ func TestHowItWorks(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "avoiding a duplicate key",
-		sections: []string{"docs/how-it-works.md#why-a-handler-runs-again"},
+		sections: []string{"docs/remote-calls.md#why-a-call-repeats"},
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      guideCaughtDuplicate,
 		problem:  "4 calls, 1 retried, 1 logged",
 		want:     "3 calls, 0 retried, 0 logged",
 	}, {
 		name:     "setting the isolation level",
-		sections: []string{"docs/how-it-works.md#why-a-handler-runs-again"},
+		sections: []string{"docs/remote-calls.md#why-a-call-repeats"},
 		engines:  []testdb.Engine{testdb.MySQL},
 		run:      guideReadWriteRead,
 		problem:  "4 calls, 1 retried, 1 logged",
@@ -38,7 +38,51 @@ func TestHowItWorks(t *testing.T) {
 		engines:  []testdb.Engine{testdb.PQ},
 		run:      guideFirstWave,
 		want:     "8 calls for 4 events, then 1 for the next",
+	}, {
+		name:     "Once in a handler that the inbox repeats",
+		sections: []string{"docs/remote-calls.md#why-a-call-repeats", "docs/warnings.md#repeated-handler"},
+		engines:  []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:      guideRepeatedText,
+		problem:  "2 texts",
+		want:     "1 texts",
 	}})
+}
+
+// guideRepeatedText sends a text in a handler that needs savepoints on PostgreSQL, and another isolation level on MySQL.
+func guideRepeatedText(_ *testing.T, s *shop) string {
+	var texts atomic.Int64
+
+	send := func(context.Context) ([]byte, error) {
+		texts.Add(1)
+
+		return nil, nil
+	}
+	read := func(ctx context.Context) error {
+		_, err := guideNumber(ctx, s, "SELECT count(*) FROM "+s.db.Table("effects"))
+
+		return err
+	}
+
+	s.open()
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		ctx := msg.Context()
+
+		err := read(ctx)
+		if err == nil && s.follows {
+			_, err = inbox.Once(ctx, "text", send)
+		} else if err == nil {
+			_, err = send(ctx)
+		}
+
+		_, _ = s.repo.ExecContext(ctx, "INSERT INTO "+s.db.Table("effects")+" (event) VALUES (NULL)")
+
+		return cmp.Or(err, s.charge(msg), read(ctx))
+	})
+	s.run()
+	s.deliver(newOrder(0))
+	s.db.RequireOnce(s.t, "0")
+
+	return fmt.Sprint(texts.Load(), " texts")
 }
 
 // guideFirstWave lets a wave of handlers ignore a failed statement before any of them has returned.
@@ -72,7 +116,7 @@ func guideFirstWave(t *testing.T, s *shop) string {
 }
 
 // guideRepetitions delivers three events one after another, and counts the signs of a repetition.
-func guideRepetitions(s *shop, line string, h message.NoPublishHandlerFunc, opts ...inbox.Option) string {
+func guideRepetitions(s *shop, cause string, h message.NoPublishHandlerFunc, opts ...inbox.Option) string {
 	var calls, retried atomic.Int64
 
 	hooks := inbox.Hooks{Retried: func(context.Context, inbox.Event, error) { retried.Add(1) }}
@@ -89,7 +133,7 @@ func guideRepetitions(s *shop, line string, h message.NoPublishHandlerFunc, opts
 	}
 
 	s.db.RequireOnce(s.t, "0", "1", "2")
-	logged := s.log.Lines(watermill.InfoLogLevel, line)
+	logged := s.log.Lines(watermill.InfoLogLevel, cause)
 
 	return fmt.Sprintf("%d calls, %d retried, %d logged", calls.Load(), retried.Load(), len(logged))
 }
@@ -102,7 +146,7 @@ func guideCaughtDuplicate(t *testing.T, s *shop) string {
 		insert += " ON CONFLICT DO NOTHING"
 	}
 
-	return guideRepetitions(s, "Inbox now sets a savepoint for each statement", func(msg *message.Message) error {
+	return guideRepetitions(s, "went on after a failed statement", func(msg *message.Message) error {
 		_, _ = s.repo.ExecContext(msg.Context(), insert)
 
 		return s.charge(msg)
@@ -110,8 +154,6 @@ func guideCaughtDuplicate(t *testing.T, s *shop) string {
 }
 
 func guideReadWriteRead(_ *testing.T, s *shop) string {
-	const line = "Inbox repeats a handler at this isolation level"
-
 	var opts []inbox.Option
 	if s.follows {
 		opts = append(opts, inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))
@@ -123,7 +165,7 @@ func guideReadWriteRead(_ *testing.T, s *shop) string {
 		return err
 	}
 
-	return guideRepetitions(s, line, func(msg *message.Message) error {
+	return guideRepetitions(s, "needs another isolation level", func(msg *message.Message) error {
 		return cmp.Or(read(msg.Context()), s.charge(msg), read(msg.Context()))
 	}, opts...)
 }

@@ -97,7 +97,7 @@ var allFeatures = []*feature{
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
 	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck, skippedCollisions,
-	bareMessages, ackedDrops, onlyCopy,
+	bareMessages, ackedDrops, onlyCopy, recalled,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -153,6 +153,8 @@ var (
 	ackedDrops = &feature{name: "acked drops", fits: func(w wiring) bool { return w.mode == ordinary && w.has(ownAck) }}
 	// onlyCopy gives the broker the name of a GoChannel. Without an outage or a stop, only a failed publishing shows that.
 	onlyCopy = &feature{name: "only copy", fits: func(w wiring) bool { return w.mode == ordinary }}
+	// recalled begins with the lesson of an earlier process. The model ignores this feature, so it must change no result.
+	recalled = &feature{name: "recalled lesson"}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
 	plugin = &feature{name: "Plugin"}
 )

@@ -13,7 +13,9 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/core/lesson"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -106,6 +108,11 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	}
 
 	s.Service = fixture.New(t, db, opts...)
+
+	if w.has(recalled) {
+		learned := func() lesson.Lesson { return lesson.Lesson{Guarded: true, Turn: 3 * time.Second} }
+		require.OK(t, lesson.Save(t.Context(), operator.OfInbox(s.Inbox).DB(), consumer, learned))
+	}
 
 	var err error
 

@@ -1,0 +1,56 @@
+package lessons_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+)
+
+const childVariable = "INBOX_TEST_LESSONS_CHILD"
+
+// child is a process that handles one event when it is told to stop, and prints the number of its handler's calls.
+type child struct {
+	process.Database
+
+	Handler string
+}
+
+func runChild(c child) error {
+	db, err := c.Open()
+	if err != nil {
+		return err
+	}
+
+	ib, err := db.NewInbox(fixture.Consumer("billing"), inbox.WithLogger(watermill.NopLogger{}))
+	if err != nil {
+		return err
+	}
+
+	migrated := ib.Migrate(context.Background())
+
+	fmt.Println("ready")
+
+	if err := errors.Join(migrated, process.UntilStopped()); err != nil {
+		return err
+	}
+
+	calls, msg := 0, message.NewMessage(watermill.NewUUID(), nil)
+	h := map[string]handler{"learner": learner, "observer": observer}[c.Handler]
+
+	err = fixture.Handle(ib, msg, func(ctx context.Context) error {
+		calls++
+
+		return h(ctx, db, ib.DB(), msg.UUID)
+	})
+
+	fmt.Println(calls)
+
+	return err
+}
