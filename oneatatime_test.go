@@ -3,6 +3,8 @@ package inbox_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
@@ -198,6 +201,47 @@ func TestAGoChannelsBacklogDelaysAStopForALimitedTime(t *testing.T) {
 			t.Errorf("the shutdown has taken %v", took)
 		}
 	})
+}
+
+//nolint:paralleltest // replaces the default logger
+func TestAStopLogsHowManyEventsOfAGoChannelItHasDropped(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+
+	for name, c := range map[string]struct {
+		events      int
+		middlewares []message.HandlerMiddleware
+	}{
+		"behind Retry":                        {20, []message.HandlerMiddleware{middleware.Retry{MaxRetries: 1}.Middleware}},
+		"when time runs out":                  {100, nil},
+		"and logs nothing if it has finished": {20, nil},
+	} {
+		var log strings.Builder
+
+		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+
+		synctest.Test(t, func(t *testing.T) {
+			orders, router, handled := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil), newSerialRouter(), 0
+			check(orders.Publish("orders", prefetch(strings.Split(strings.Repeat("e", c.events), "")...).messages...))
+
+			router.AddMiddleware(c.middlewares...)
+			router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+				time.Sleep(time.Second)
+				handled++
+
+				return nil
+			})
+			runFor(t, router, time.Second/2)
+
+			want := fmt.Sprintf("events=%d topic=orders warning=dropped-backlog\n", c.events-handled)
+			if got := log.String(); (handled < c.events) != strings.HasSuffix(got, want) || (handled == c.events) != (got == "") {
+				t.Errorf("%s: %d of %d events were handled, and the log has %q", name, handled, c.events, got)
+			}
+
+			if finishes := strings.HasSuffix(name, "finished"); finishes != (handled == c.events) {
+				t.Errorf("%s: %d of %d events were handled", name, handled, c.events)
+			}
+		})
+	}
 }
 
 // queued is a subscriber whose channel the test has filled.

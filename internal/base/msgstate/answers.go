@@ -25,6 +25,9 @@ func (a Answer) IsGiven() bool { return a.acked == nil || isClosed(a.acked) || i
 // IsAck reports whether the message has been acked. It is false for the zero value.
 func (a Answer) IsAck() bool { return isClosed(a.acked) }
 
+// IsNack reports whether the message has been nacked.
+func (a Answer) IsNack() bool { return isClosed(a.nacked) }
+
 // Await waits for the answer. It returns false after a nack, or when ctx ends.
 func (a Answer) Await(ctx context.Context) (acked bool) {
 	if a.acked == nil {
