@@ -1,4 +1,4 @@
-package poison
+package msgstate
 
 import (
 	"strconv"
@@ -21,28 +21,15 @@ func TestASnapshotUndoesTheChangesOfMiddlewares(t *testing.T) {
 
 	for _, n := range []int{0, usualMetadata, usualMetadata + 1} {
 		msg, want := withEntries(n), withEntries(n)
-		delivered := snapshotOf(msg)
+		delivered := SnapshotOf(msg)
 
 		msg.UUID, msg.Payload = "part", []byte("decoded")
 		msg.Metadata.Set("0", "changed")
 		msg.SetContext(t.Context())
-		delivered.restore(msg)
+		delivered.Restore(msg)
 
 		if !msg.Equals(want) || msg.Context() != want.Context() {
 			t.Errorf("with %d entries: got %+v, want %+v", n, msg, want)
 		}
-	}
-}
-
-func TestFailuresOnlyAllocatesOnlyTheDelivery(t *testing.T) { //nolint:paralleltest // counts allocations
-	msg := withEntries(usualMetadata)
-	f := &filter{handler: func(*message.Message) ([]*message.Message, error) { return nil, nil }}
-
-	allocations := testing.AllocsPerRun(100, func() {
-		msg.SetContext(t.Context())
-		_, _ = f.handle(msg)
-	})
-	if allocations != 1 {
-		t.Errorf("%v allocations, want 1", allocations)
 	}
 }

@@ -1,4 +1,4 @@
-package poison
+package msgstate
 
 import (
 	"bytes"
@@ -12,9 +12,9 @@ import (
 // usualMetadata is the number of metadata entries up to which a snapshot needs no allocation.
 const usualMetadata = 16
 
-// snapshot is a message as it was delivered. A middleware that decodes or splits the message may replace its fields.
+// Snapshot is a message as it was delivered. A middleware that decodes or splits the message may replace its fields.
 // The payload's bytes are shared, as in Message.Copy.
-type snapshot struct {
+type Snapshot struct {
 	ctx     context.Context
 	uuid    string
 	payload message.Payload
@@ -26,8 +26,9 @@ type snapshot struct {
 
 type entry struct{ key, value string }
 
-func snapshotOf(msg *message.Message) snapshot {
-	s := snapshot{ctx: msg.Context(), uuid: msg.UUID, payload: msg.Payload}
+// SnapshotOf returns the current state of msg.
+func SnapshotOf(msg *message.Message) Snapshot {
+	s := Snapshot{ctx: msg.Context(), uuid: msg.UUID, payload: msg.Payload}
 
 	for key, value := range msg.Metadata {
 		if s.count < len(s.first) {
@@ -41,9 +42,9 @@ func snapshotOf(msg *message.Message) snapshot {
 	return s
 }
 
-// restore makes msg look like a redelivery. It writes only the fields that have changed, because a goroutine of the
+// Restore makes msg look like a redelivery. It writes only the fields that have changed, because a goroutine of the
 // handler may still be reading the message.
-func (s *snapshot) restore(msg *message.Message) {
+func (s *Snapshot) Restore(msg *message.Message) {
 	metadata := make(message.Metadata)
 	for _, e := range slices.Concat(s.first[:s.count], s.rest) {
 		metadata[e.key] = e.value
