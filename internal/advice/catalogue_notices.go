@@ -1,5 +1,11 @@
 package advice
 
-var repeatedHandler = notice("repeated-handler",
-	"Inbox repeats a handler with other settings, which repeats its remote calls",
-	"Give each remote call an idempotency key, or make the call in inbox.Once.")
+// Notices.
+var (
+	RepeatedHandler = notice("repeated-handler",
+		"Inbox repeats a handler with other settings, which repeats its remote calls",
+		"Give each remote call an idempotency key, or make the call in inbox.Once.")
+	GeneratedID = notice("generated-id",
+		"Inbox gives each message without an id a new id, as core NATS never redelivers",
+		"To skip a producer's resends too, let it send an id, or pass WithEventID.")
+)

@@ -6,7 +6,9 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"golang.org/x/sync/semaphore"
 
+	"github.com/watermill-inbox/inbox/internal/core/interrupt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -15,6 +17,9 @@ type Workers struct {
 	host       Host
 	quarantine quarantine
 	calls      calls
+
+	keptLetters   interrupt.Tally[identity.Key] // when each letter of a refused event was last stored
+	letterWriters *semaphore.Weighted
 
 	mu            sync.Mutex
 	subscribers   map[*subscriber]int // the number of running subscriptions of each subscriber
@@ -27,6 +32,7 @@ type Workers struct {
 func New(host Host) *Workers {
 	return &Workers{
 		host:          host,
+		letterWriters: semaphore.NewWeighted(maxLetterWriters),
 		subscribers:   make(map[*subscriber]int),
 		subscriptions: make(map[*subscription]struct{}),
 		serving:       make(map[identity.Key]*subscription),

@@ -68,6 +68,7 @@ func (s *Subscription) dispatch() {
 
 		msg.SetContext(ctx)
 		watched := poison.Watch(msg)
+		watched.NackDrops = s.opts.NackDrops
 
 		select {
 		case s.out <- msg:

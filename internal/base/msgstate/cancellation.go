@@ -1,10 +1,13 @@
 package msgstate
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
 )
 
 // EndsBefore reports whether only code in front of a router's handler can end ctx, and so none of the handler's
@@ -38,7 +41,8 @@ type receivedKey struct{}
 // MarkReceived saves the message's current context under [OutermostKey]. For [SubscriptionOf], it also saves the context
 // with which a router has subscribed.
 func MarkReceived(subscription context.Context, msg *message.Message) {
-	msg.SetContext(&received{Context: msg.Context(), subscription: subscription, answer: AnswerOf(msg)})
+	r := &received{Context: msg.Context(), subscription: subscription, answer: AnswerOf(msg), snapshot: SnapshotOf(msg)}
+	msg.SetContext(r)
 }
 
 // received has all these values, so that a message needs only one allocation.
@@ -47,6 +51,8 @@ type received struct {
 
 	subscription context.Context
 	answer       Answer // identifies the message
+	snapshot     Snapshot
+	id           atomic.Pointer[string] // see DeliveryID
 }
 
 func (r *received) Value(key any) any {
@@ -77,6 +83,33 @@ func IsReceived(ctx context.Context, msg *message.Message) bool {
 	r, ok := ctx.Value(receivedKey{}).(*received)
 
 	return ok && r.answer == AnswerOf(msg)
+}
+
+// ReceivedSnapshot returns the message with this context as the plugin has seen it, or nil without the plugin.
+func ReceivedSnapshot(ctx context.Context) *Snapshot {
+	if r, ok := ctx.Value(receivedKey{}).(*received); ok {
+		return &r.snapshot
+	}
+
+	return nil
+}
+
+// DeliveryID returns a new id for a message that its subscriber delivers only once, and otherwise "". All calls for that
+// delivery get the same id. A middleware's copy, or another payload, gets none, because it may be one of several parts.
+func DeliveryID(msg *message.Message) string {
+	ctx := msg.Context()
+	if !SubscriberOf(ctx).DeliversOnce || !IsReceived(ctx, msg) {
+		return ""
+	}
+
+	r := ctx.Value(receivedKey{}).(*received)
+	if !bytes.Equal(r.snapshot.payload, msg.Payload) {
+		return ""
+	}
+
+	r.id.CompareAndSwap(nil, new(uuid.Must(uuid.NewV7()).String()))
+
+	return *r.id.Load()
 }
 
 // SubscriptionOf returns the context that ends when a message's handler is stopped. Without the plugin, it returns ctx.

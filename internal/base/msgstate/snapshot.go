@@ -64,3 +64,9 @@ func (s *Snapshot) Restore(msg *message.Message) {
 
 	msg.SetContext(s.ctx)
 }
+
+// IsOf reports whether s was taken for the handler that has the message with this context. A context that a Pub/Sub has
+// passed on also has the snapshots of another handler's message. s may be nil or empty.
+func (s *Snapshot) IsOf(ctx context.Context) bool {
+	return s != nil && s.ctx != nil && message.HandlerNameFromCtx(s.ctx) == message.HandlerNameFromCtx(ctx)
+}

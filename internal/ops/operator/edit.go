@@ -46,6 +46,10 @@ func (o *Operator) RequeueEdited(
 			return 0, errHandled
 		}
 
+		if entries[0].IsRefusal {
+			return 0, errEditOfRefusal
+		}
+
 		content := entries[0].Stored
 
 		original := wire.AppendMessages(nil, content.Message)

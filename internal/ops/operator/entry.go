@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
@@ -26,6 +27,7 @@ type Entry struct {
 	Rejected    bool // the dead letter still had attempts left
 	LastError   string
 	Blocking    bool // a dead letter that blocks its ordering key
+	IsRefusal   bool // the dead letter is the letter of a refused event
 	IsStored    bool // the database has its message, even if the entry lacks it
 
 	Resolution, Erasure *wire.Resolution // the actions that have given up and erased the event, or nil
@@ -101,6 +103,7 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 
 	err := rows.Scan(&e.Key, &e.Event.Consumer, &e.Event.Source, &e.Event.ID, &e.Event.Type, &leased, &attempted,
 		&received, &processed, &due, &dead, &e.Attempts, &e.Rejected, &e.LastError, &e.Blocking, &e.IsStored, &data)
+	e.LastError, e.IsRefusal = strings.CutPrefix(e.LastError, RefusalMark)
 	e.ReceivedAt = received.Time()
 	e.ProcessedAt = processed.V.Time()
 	e.DueAt = due.Time()

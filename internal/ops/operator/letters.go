@@ -131,7 +131,7 @@ func (o *Operator) IsLetter(ctx context.Context, key identity.Key) (bool, error)
 // or the event's link if the payload is gone.
 func (o *Operator) isLetter(ctx context.Context, e Entry) (bool, error) {
 	ev, hasForm := e.collidedEvent()
-	if !hasForm || e.IsCollision() { // an undecided letter's payload need not be read
+	if !hasForm || e.IsCollision() || e.IsRefusal { // an undecided letter's payload need not be read
 		return hasForm, nil
 	}
 

@@ -3,6 +3,7 @@ package operator
 import (
 	"context"
 	"database/sql"
+	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -47,7 +48,10 @@ type Candidate struct {
 
 // ScanCandidate reads the columns time, seq, key, label, bytes read, and whether the data has the text.
 func ScanCandidate(rows *sql.Rows, c *Candidate) error {
-	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.Label, &c.BytesRead, &c.HasText)
+	err := rows.Scan(&c.At, &c.Seq, &c.Key, &c.Label, &c.BytesRead, &c.HasText)
+	c.Label = strings.TrimPrefix(c.Label, RefusalMark)
+
+	return err
 }
 
 // fragments returns the texts that together make a row a candidate. They come from s.Payload, except in a search for

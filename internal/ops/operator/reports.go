@@ -22,20 +22,22 @@ type Report struct {
 
 // ConsumerStats has the fields of inbox.ConsumerStats, which documents them.
 type ConsumerStats struct {
-	Consumer                        string
-	Received, Leased, Waiting, Dead int64
-	OldestUnprocessed               time.Duration
-	AtLeast                         bool
-	BlockedKeys, Collisions         int64
+	Consumer                         string
+	Received, Leased, Waiting, Dead  int64
+	OldestUnprocessed                time.Duration
+	AtLeast                          bool
+	BlockedKeys, Collisions, Refused int64
 }
 
-// ScanConsumer reads the columns consumer, received, leased, waiting, dead, the collision letters among the dead, age
-// of the oldest in milliseconds, and whether there are more.
+// ScanConsumer reads the columns consumer, received, leased, waiting, dead, the dead with [CollisionMark], the dead with
+// [RefusalMark], age of the oldest in milliseconds, and whether there are more.
 func ScanConsumer(rows *sql.Rows, c *ConsumerStats) error {
 	var oldest int64
 
-	err := rows.Scan(&c.Consumer, &c.Received, &c.Leased, &c.Waiting, &c.Dead, &c.Collisions, &oldest, &c.AtLeast)
+	err := rows.Scan(&c.Consumer, &c.Received, &c.Leased, &c.Waiting, &c.Dead, &c.Collisions, &c.Refused,
+		&oldest, &c.AtLeast)
 	c.Dead -= c.Collisions
+	c.Collisions -= c.Refused
 	c.OldestUnprocessed = time.Duration(oldest) * time.Millisecond
 
 	return err
@@ -149,6 +151,7 @@ func (r *Report) add(part Report) {
 		sum.Waiting += c.Waiting
 		sum.Dead += c.Dead
 		sum.Collisions += c.Collisions
+		sum.Refused += c.Refused
 		sum.BlockedKeys += c.BlockedKeys
 		sum.OldestUnprocessed = max(sum.OldestUnprocessed, c.OldestUnprocessed)
 		sum.AtLeast = sum.AtLeast || c.AtLeast

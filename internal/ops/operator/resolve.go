@@ -12,7 +12,8 @@ import (
 
 // RequeueAll makes dead letters due again, with their full number of attempts. It also makes messages due that wait for
 // their next attempt, and returns the total number. A requeued message goes before the waiting messages of its ordering
-// key, but not before a leased message. RequeueAll skips collision letters, and returns their keys.
+// key, but not before a leased message. RequeueAll skips the letters of refused events. It also skips
+// collision letters, and returns their keys.
 func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, skipped store.Keys, err error) {
 	skipped = make(store.Keys)
 
@@ -21,7 +22,7 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64
 			skipped[e.Key] = true
 		}
 
-		return !e.IsCollision()
+		return !e.IsCollision() && !e.IsRefusal
 	})
 
 	return n, skipped, err

@@ -11,7 +11,7 @@ import (
 // An event whose attempts have all been rolled back, such as a poisoned event, has no record. Its results of inbox.Once
 // remain, and only its key identifies them.
 
-// FindUnrecorded returns the keys that have steps but no record.
+// FindUnrecorded returns the keys that have steps, other than links, but no record.
 func (o *Operator) FindUnrecorded(ctx context.Context, keys []identity.Key) ([]identity.Key, error) {
 	return store.Gather(ctx, o.db, func(tx *store.Tx) (found []identity.Key, err error) {
 		entries, err := o.plainEntriesOf(ctx, tx, keys, withoutMessages)
@@ -26,7 +26,9 @@ func (o *Operator) FindUnrecorded(ctx context.Context, keys []identity.Key) ([]i
 
 		steps, err := o.StepsWithPrefix(ctx, tx, unrecorded, "")
 		for _, s := range steps {
-			found = append(found, s.Key)
+			if !s.IsLink() {
+				found = append(found, s.Key)
+			}
 		}
 
 		return withoutRepeats(found), err

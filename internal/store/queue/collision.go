@@ -7,13 +7,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// StoreCollision stores letter, the dead letter of a message that has the id of ev but another payload, and reports
-// whether the letter is new. prepare runs first, in the same transaction. If it returns false, nothing is stored.
+// StoreCollision stores letter, the dead letter of a message that has the id of ev but another payload, in the queue
+// with the given name. It reports whether the letter is new.
+//
+// prepare runs first, in the same transaction. If it returns false, nothing is stored.
 //
 // The transaction excludes [EraseMessages] for ev. So either prepare sees the erasure, or the erasure sees what prepare
 // has written.
 func (q *Queue) StoreCollision(
-	ctx context.Context, topic string, ev store.Event, letter Arrival, prepare func(tx *store.Tx) (bool, error),
+	ctx context.Context, name identity.Key, topic string, ev store.Event, letter Arrival,
+	prepare func(tx *store.Tx) (bool, error),
 ) (isNew bool, err error) {
 	err = q.db.Write(ctx, func(tx *store.Tx) error {
 		isNew = false
@@ -44,7 +47,7 @@ func (q *Queue) StoreCollision(
 			return err
 		}
 
-		_, err = q.statements.StoreMessages(ctx, tx, NameOf(letter.Consumer, topic), Lease{}, rows.data, rows.messages)
+		_, err = q.statements.StoreMessages(ctx, tx, name, Lease{}, rows.data, rows.messages)
 
 		return err
 	})

@@ -97,6 +97,7 @@ type Arrival struct {
 	Unclaimed   bool          // [store.Ledger.Unclaim] has left the event unprocessed; Lease applies as if it were new
 	Delay       time.Duration // how long the message waits before it is due
 	Refused     error         // why it becomes a dead letter, if it is new
+	Mark        string        // precedes Refused in the last error, but not in the history
 	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
 	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
 
@@ -249,7 +250,7 @@ func (q *Queue) buildRows(
 		}
 
 		if p.result == StoredDead {
-			m.Refused = identity.LastError(a.Refused)
+			m.Refused = identity.LastError(errors.New(a.Mark + identity.LastError(a.Refused)))
 
 			if err := q.savePoisonCopy(ctx, tx, a.Key, a.PoisonCopy); err != nil {
 				return newRows{}, err

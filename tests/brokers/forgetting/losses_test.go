@@ -92,20 +92,8 @@ func TestAKafkaGroupFromTheOldestOffsetGetsARefusedEventAfterARestart(t *testing
 func TestAWaiverKeepsTheEventsOfAHiddenSubscriberThatForgets(t *testing.T) {
 	t.Parallel()
 
-	type withFallback struct {
-		message.Subscriber
-
-		Fallback message.Subscriber
-	}
-
-	hidden := func(t *testing.T) (message.Publisher, message.Subscriber) {
-		pub, sub := onCoreNATS(t)
-
-		return pub, withFallback{sub, running.NewBroker()}
-	}
-
 	waiver := inbox.WithoutWarnings("write-without-context", "read-without-context", "publish-without-context")
-	s, ids := newService(t, testdb.OpenWithEffects(t, testdb.PQ), hidden, waiver), running.Numbered("e%d", 10)
+	s, ids := newService(t, testdb.OpenWithEffects(t, testdb.PQ), hidden(onCoreNATS), waiver), running.Numbered("e%d", 10)
 	s.start(t, s.chargeWithoutContext)
 	s.publish(t, ids...)
 

@@ -74,6 +74,17 @@ func provision(t *testing.T, stream string, consumer *natsgo.ConsumerConfig) {
 
 var onCoreNATS = onNATS(nats.JetStreamConfig{Disabled: true}, 0)
 
+func inQueueGroup(t *testing.T) (message.Publisher, message.Subscriber) {
+	pub, _ := onCoreNATS(t)
+
+	sub, err := nats.NewSubscriber(nats.SubscriberConfig{
+		URL: servers.Addr(t, "nats"), NatsOptions: watermillnats.Patiently, JetStream: nats.JetStreamConfig{Disabled: true}, QueueGroupPrefix: "billing",
+	}, nil)
+	running.CloseLater(t, sub, err)
+
+	return pub, sub
+}
+
 func onRabbitMQ(change func(*amqp.Config)) client {
 	return func(t *testing.T) (message.Publisher, message.Subscriber) {
 		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))

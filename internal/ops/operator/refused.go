@@ -1,0 +1,101 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// The letter of a refused event has the form of a collision letter, and lies in a queue that no subscriber reads.
+// Nothing may run it: it would run under its own key, and its event could then run again.
+
+// ErrRefusedEvent begins the last error of such a letter, as operators see it.
+var ErrRefusedEvent = errors.New("inbox: letter of a refused event")
+
+var errEditOfRefusal = errors.New("it is the letter of a refused event, which no requeue runs; " +
+	"publish its message again under the same id")
+
+// ForgetNeedlessLetters deletes the letters of refused events that have got a record since.
+func (o *Operator) ForgetNeedlessLetters(ctx context.Context) error {
+	return o.db.EachShard(ctx, func(shard *store.DB) error {
+		keys, err := store.Query(ctx, shard, func(tx *store.Tx) ([]identity.Key, error) {
+			return o.DeadLettersFrom(ctx, tx, queue.FirstOfRefusals)
+		})
+		if err != nil {
+			return err
+		}
+
+		for page := range slices.Chunk(keys, scanPage) {
+			needless, err := For(shard).findNeedless(ctx, page)
+			if err != nil {
+				return err
+			}
+
+			for _, key := range needless {
+				if _, err := queue.For(shard).Forget(ctx, key); err != nil {
+					return err
+				}
+			}
+		}
+
+		return nil
+	})
+}
+
+// findNeedless leaves out a letter whose event's id is on record with another payload.
+func (o *Operator) findNeedless(ctx context.Context, keys []identity.Key) ([]identity.Key, error) {
+	letters, err := o.Summarize(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+
+	var events []identity.Key
+
+	lettersOf := make(map[identity.Key][]identity.Key)
+
+	for _, letter := range letters {
+		if ev, ok := letter.collidedEvent(); ok && letter.IsRefusal {
+			key := identity.KeyOf(ev)
+			events = append(events, key)
+			lettersOf[key] = append(lettersOf[key], letter.Key)
+		}
+	}
+
+	return store.Query(ctx, o.db, func(tx *store.Tx) (needless []identity.Key, err error) {
+		recorded, err := o.plainEntriesOf(ctx, tx, events, withoutMessages)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range recorded {
+			for _, letter := range lettersOf[e.Key] {
+				isSame, err := o.haveSamePayload(ctx, tx, e.Key, letter)
+				if err != nil {
+					return nil, err
+				}
+
+				if isSame {
+					needless = append(needless, letter)
+				}
+			}
+		}
+
+		return needless, nil
+	})
+}
+
+// haveSamePayload compares the fingerprints of two records. An unknown fingerprint matches, as it does for a duplicate.
+func (o *Operator) haveSamePayload(ctx context.Context, tx *store.Tx, a, b identity.Key) (bool, error) {
+	first, err := o.db.Ledger.Record(ctx, tx, a, store.WithoutOutputs)
+	if err != nil || !first.Known {
+		return false, err
+	}
+
+	second, err := o.db.Ledger.Record(ctx, tx, b, store.WithoutOutputs)
+
+	return first.Fingerprint == second.Fingerprint || first.Fingerprint == 0 || second.Fingerprint == 0, err
+}

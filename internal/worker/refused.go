@@ -1,0 +1,79 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// maxLetterWriters limits the connections that the letters of a refused backlog take.
+const maxLetterWriters = 4
+
+// KeepRefused stores the letter of a refused event. It only logs an error, because the message has failed anyway.
+func (w *Workers) KeepRefused(r process.Refused) {
+	c := w.newRefusalLetter(r)
+
+	// A GoChannel repeats a nacked message at once, which must not become a loop of writes.
+	if w.keptLetters.Age(c.letter.Key) < w.host.DB.Timing.Refusal {
+		return
+	}
+
+	waiting := process.PatienceOf(r.Context)
+	if err := w.letterWriters.Acquire(waiting, 1); err == nil { // in a shutdown, the letter cannot wait for its turn
+		defer w.letterWriters.Release(1)
+	}
+
+	isNew, err := w.host.storeCollision(waiting, context.WithoutCancel(r.Context), c)
+	fields := r.Event.LogFields().Add(watermill.LogFields{"letter": c.letter.Key.String()})
+
+	if err != nil {
+		advice.UnstoredMessage.Log(w.host.Logger, err, fields)
+
+		return
+	}
+
+	w.keptLetters.Add(c.letter.Key)
+
+	if isNew {
+		advice.RefusedLetter.Note(w.host.Logger, fields)
+	}
+}
+
+// newRefusalLetter returns a collision whose letter has the message as it was delivered, so that publishing it again
+// passes the service's middlewares.
+func (w *Workers) newRefusalLetter(r process.Refused) collision {
+	ev := r.Event
+
+	// As with a collision, another payload may be another event, and so gets another letter. The prefix keeps the letter
+	// apart from that of a later collision.
+	content := []byte("refused ")
+
+	switch {
+	case ev.ID == "":
+		content = fmt.Appendf(content, "%q %s", r.Message.UUID, r.Message.Payload)
+		_ = w.host.SetShardKey(&ev, r.Message) // without a key, the letter goes to the home shard
+	case w.host.SkipsCollisions(ev.Source):
+		ev.Fingerprint = 0
+	default:
+		content = append(content, r.Message.Payload...)
+	}
+
+	why := fmt.Errorf("%w: %w", operator.ErrRefusedEvent, r.Why)
+
+	c := newCollision(message.SubscribeTopicFromCtx(r.Context), r.Delivered, ev, why)
+	c.letter.ID = operator.LetterID(ev.ID, content)
+	c.letter.Key = identity.KeyOf(c.letter.Event.Event)
+	c.letter.Fingerprint = ev.Fingerprint
+	c.letter.Mark = operator.RefusalMark
+	c.queue = queue.NameOfRefusals(ev.Consumer)
+
+	return c
+}
