@@ -60,6 +60,7 @@ var wirings = []wiring{
 	wire(viaInTx, storeFirst, publishing, bareMessages),
 	wire(viaMiddleware, ordinary, plugin, publishing, repository, ownAck, onlyCopy),
 	wire(viaMiddleware, ordinary, batching, outputs, onlyCopy),
+	wire(viaMiddleware, ordinary, outputs, repository, onlyCopy, refusals),
 }
 
 func TestHistories(t *testing.T) {

@@ -97,7 +97,7 @@ var allFeatures = []*feature{
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue, skippedMiddlewares,
 	repository, silenced, heartbeat, plugin, poisonTopic, droppedContext, emptyTopic, ownAck, skippedCollisions,
-	bareMessages, ackedDrops, onlyCopy, recalled,
+	bareMessages, ackedDrops, onlyCopy, recalled, refusals,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -153,6 +153,10 @@ var (
 	ackedDrops = &feature{name: "acked drops", fits: func(w wiring) bool { return w.mode == ordinary && w.has(ownAck) }}
 	// onlyCopy gives the broker the name of a GoChannel. Without an outage or a stop, only a failed publishing shows that.
 	onlyCopy = &feature{name: "only copy", fits: func(w wiring) bool { return w.mode == ordinary }}
+	// refusals lets the handler write without the context. No upkeep runs, so each letter stays until an erasure.
+	refusals = &feature{name: "refusals", warning: "write-without-context", fits: func(w wiring) bool {
+		return w.mode == ordinary && !w.has(plugin) && !w.has(heartbeat) && !w.has(droppedContext) && !w.has(ownAck) && !w.has(skippedCollisions)
+	}}
 	// recalled begins with the lesson of an earlier process. The model ignores this feature, so it must change no result.
 	recalled = &feature{name: "recalled lesson"}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.

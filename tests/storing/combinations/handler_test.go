@@ -26,6 +26,7 @@ const (
 	timeOut    action = "time out" // returns the error of a query that has met its own deadline
 	loop       action = "loop"     // times out, repeats the query until an error is a cancellation, and returns a bare cancellation
 	tolerate   action = "tolerate" // continues after a statement that it has cancelled, which fails the attempt
+	refuse     action = "refuse"   // writes without the context
 	hang       action = "hang"     // ignores its context, and writes after its timeout
 	outlast    action = "outlast"  // writes after the end of its context
 	giveUp     action = "give up"  // returns nil at the end of its context
@@ -243,6 +244,8 @@ func (s *service) perform(ctx context.Context, a action) error {
 		_, _ = s.Inbox.DB().ExecContext(ctx, s.InsertEffect(), cancellingValue(cancel))
 
 		return nil
+	case refuse:
+		return s.insert(context.Background(), s.Inbox.DB(), forbiddenEffect)
 	case fail:
 		return errScripted
 	case panics:

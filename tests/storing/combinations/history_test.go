@@ -279,6 +279,10 @@ func (h history) handleElsewhere(i int) {
 }
 
 func (h history) randomAction() action {
+	if h.model.has(refusals) && h.oneIn(3) {
+		return refuse
+	}
+
 	return h.pick(succeed, succeed, succeed, fail, fail, panics, reject, reject, retryAfter, skip, timeOut, loop, tolerate)
 }
 

@@ -25,6 +25,7 @@ type event struct {
 	isErased     bool // its record says so
 
 	original, altered letter // of the collisions with each payload
+	refused           letter // of its refusal
 }
 
 // letter is the state of a collision's dead letter.
@@ -48,6 +49,12 @@ func (e *event) changeLetters(from, to letter) {
 
 		e.want.KeptCollision = e.want.KeptCollision || *l == linkedLetter || *l == unlinkedLetter
 	}
+
+	if e.refused == from {
+		e.refused = to
+	}
+
+	e.want.KeptRefusal = e.refused == linkedLetter || e.refused == unlinkedLetter
 }
 
 // keepCollision stores a letter, or links it again. An erased letter stays erased.
@@ -129,6 +136,10 @@ func (m *model) handleAtOnce(e *event, copies int) {
 	default:
 		e.callProvider()
 
+		if e.action == refuse && e.refused != erasedLetter {
+			e.refused, e.want.KeptRefusal = linkedLetter, true
+		}
+
 		failsByItself := slices.Contains([]action{fail, panics, reject, retryAfter}, e.action)
 		if isDropped := m.has(ackedDrops) && e.early && failsByItself; !isDropped {
 			e.want.Nacks += copies
@@ -168,10 +179,8 @@ func (e *event) cancel() bool { return e.finishIf(e.queued, inbox.ResolutionCanc
 func (e *event) erase() bool {
 	e.stepKept = false
 
-	if e.want.State != "" { // an event that is recorded only under its former identity does not lead to its letters
-		e.isErased = true
-		e.changeLetters(linkedLetter, erasedLetter)
-	}
+	e.isErased = e.want.State != ""
+	e.changeLetters(linkedLetter, erasedLetter)
 
 	return e.finishIf(e.want.State != "", inbox.ResolutionErased)
 }
@@ -180,10 +189,7 @@ func (e *event) forget() bool {
 	found := e.want.State != ""
 	e.finish("")
 	e.stepKept, e.isErased = false, false
-
-	if found {
-		e.changeLetters(linkedLetter, unlinkedLetter)
-	}
+	e.changeLetters(linkedLetter, unlinkedLetter)
 
 	return found
 }

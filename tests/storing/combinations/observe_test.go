@@ -29,7 +29,7 @@ type observation struct {
 	PoisonCopies, PoisonEffects                              int
 	Nacks                                                    int // of the ordinary service's failed handlers
 	SilentFailures                                           int // errors of live deliveries that the router does not log; the model never expects any
-	KeptCollision                                            bool
+	KeptCollision, KeptRefusal                               bool
 }
 
 // differences returns a line for each event that is not as the model predicts.
@@ -37,11 +37,14 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 	t.Helper()
 
 	entries, collisions := make(map[string]inbox.Entry), make(map[string]bool)
+	refused := make(map[string]bool)
 
 	for _, entry := range testdb.Entries(t, s.Inbox, inbox.Filter{Consumer: consumer}) {
 		entries[entry.Event.ID] = entry
 
-		if id, _, found := strings.Cut(entry.Event.ID, "#"); found {
+		if id, _, found := strings.Cut(entry.Event.ID, "#"); entry.Refused {
+			refused[id] = true
+		} else if found {
 			collisions[id] = collisions[id] || entry.State == inbox.StateDead
 
 			if entry.State == inbox.StateDead && entry.Collision == s.has(keptCollisions) {
@@ -61,7 +64,7 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 		got.Effects, got.EditedEffects, got.SiblingEffects = effects[payloadOf(e.id)], effects[editedOf(e.id)], effects[siblingEffect+e.id]
 		got.ForbiddenEffects, got.KeptCollision = effects[forbiddenEffect+e.id]+effects[alteredOf(e.id)], collisions[e.id]
 
-		got.PoisonEffects = effects[poisonEffect+e.id]
+		got.PoisonEffects, got.KeptRefusal = effects[poisonEffect+e.id], refused[e.id]
 
 		if entry.Resolution != nil {
 			got.Resolution = entry.Resolution.Kind

@@ -71,6 +71,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 		d.CloseGrace, d.Grace = time.Millisecond, time.Millisecond
 		// The history decides when published outputs are deleted, and no stall lets a duplicate repeat them.
 		d.Forget, d.Publish, d.Resend = time.Hour, time.Hour, time.Hour
+		d.Refusal = time.Nanosecond
 		d.Heartbeat = 100 * time.Millisecond
 
 		if w.mode == ordinary {
