@@ -85,5 +85,9 @@ func (c *Call) refused(why error) Refused {
 		r.Delivered = c.Message
 	}
 
+	if msgstate.DeliveryID(c.Message) == c.Event.ID { // otherwise each republished copy would get another id
+		r.Delivered.UUID = c.Event.ID
+	}
+
 	return r
 }

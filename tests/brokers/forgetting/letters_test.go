@@ -406,6 +406,26 @@ func TestAMessageWithoutAnID(t *testing.T) {
 		db.AwaitEffects(t, payloads...)
 	})
 
+	testdb.ForEach(t, testdb.Servers, "keeps its new id in its letter on core NATS", func(t *testing.T, db *testdb.DB) {
+		broken := newService(t, db, onCoreNATS)
+		stop := broken.start(t, broken.chargeStrictly)
+		publish(t, broken, "a")
+
+		letter := broken.awaitLetters(t, 1)[0]
+
+		stop()
+
+		fixed := newService(t, db, onCoreNATS)
+		fixed.topic = broken.topic
+		returned := fixed.countReturns()
+		fixed.start(t, func(msg *message.Message) error { return fixed.Write(msg.Context(), "a") })
+
+		require.OK(t, republish(t.Context(), fixed.Inbox, fixed.pub, letter.Key))
+		require.OK(t, republish(t.Context(), fixed.Inbox, fixed.pub, letter.Key))
+		require.Eventually(t, "both copies", func() bool { return returned.Load() == 2 })
+		db.RequireOnce(t, "a")
+	})
+
 	testdb.ForEachDialect(t, "gets no id on core NATS if a middleware splits it", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, onCoreNATS)
 		s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
