@@ -76,6 +76,8 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 		switch {
 		case e.Collision:
 			why = "not attempted"
+		case e.Refused:
+			why = "refused"
 		case e.Rejected:
 			why = "rejected"
 		}

@@ -122,6 +122,8 @@ func (ed editRun) findDeadLetter(ctx context.Context, ib *inbox.Inbox, name stri
 		return inbox.Entry{}, err
 	case len(found) == 0:
 		return inbox.Entry{}, answerNo("no dead letter has the key or id %q", name)
+	case found[0].Refused:
+		return inbox.Entry{}, answerNo("%s", aboutRefused)
 	case found[0].Message == nil:
 		return inbox.Entry{}, answerNo("%q has no readable message", name)
 	default:

@@ -20,6 +20,7 @@ type entry struct {
 	Attempts    int               `json:"attempts"`
 	Rejected    bool              `json:"rejected,omitempty"`  // the dead letter still had attempts left
 	Collision   bool              `json:"collision,omitempty"` // the dead letter is a collision letter
+	Refused     bool              `json:"refused,omitempty"`   // the dead letter is the letter of a refused event
 	LastError   string            `json:"last_error,omitempty"`
 	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
 	DeadAt      *time.Time        `json:"dead_at,omitempty"`
@@ -56,6 +57,7 @@ func entryOf(e inbox.Entry) entry {
 		Attempts:    e.Attempts,
 		Rejected:    e.Rejected,
 		Collision:   e.Collision,
+		Refused:     e.Refused,
 		LastError:   e.LastError,
 		NextAttempt: orNull(e.NextAttemptAt),
 		DeadAt:      orNull(e.DeadAt),

@@ -64,7 +64,7 @@ message runs at once.
 			}
 
 			if slices.ContainsFunc(events, retried.skips) {
-				return answerNo("nothing was retried: %s", retried.whySkipped())
+				return answerNo("nothing was retried: %s", retried.whySkipped(events...))
 			}
 
 			n, err := ib.Requeue(c.Context(), keysOf(events)...)

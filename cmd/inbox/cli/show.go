@@ -31,7 +31,8 @@ and operator actions.
 Keys, ids that contain a time (UUIDv7, ULID), and ids with --consumer and
 --source are found by an index. For other ids the table is searched for up to
 three seconds, or completely with --scan. The same limit applies to the search
-for an id's collision letters, which follow its events.`,
+for an id's collision letters and refused-event letters, which follow its
+events.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if raw && (a.flags.json || isTerminal(a.out)) {
@@ -102,7 +103,7 @@ for an id's collision letters, which follow its events.`,
 // scanTimeout limits table scans that the user has not asked for.
 const scanTimeout = 3 * time.Second
 
-// maxShown limits the events that an id finds, and also their collision letters.
+// maxShown limits the events that an id finds, and also their letters.
 const maxShown = 100
 
 // findWithLetters returns the results of find and of lettersToShow.
@@ -182,7 +183,7 @@ func searchTable(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool
 	return entriesByKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
 }
 
-// lettersToShow returns up to maxShown stored collision letters of an event, which need not be on record. It returns
+// lettersToShow returns up to maxShown stored letters of an event, which need not be on record. It returns
 // none if ev's id is the key of one of the found entries. Without scan, it keeps to the consumer and the source that ev
 // has, and ends with a note after scanTimeout.
 func (a *app) lettersToShow(
@@ -206,7 +207,7 @@ func (a *app) lettersToShow(
 
 	keys, err := bridge.FindLetters[inbox.Key](search, ib, ev.ID)
 	if err != nil && errors.Is(search.Err(), context.DeadlineExceeded) {
-		fmt.Fprintf(a.err, "note: the search for collision letters did not end within %s: add --scan\n", scanTimeout)
+		fmt.Fprintf(a.err, "note: the search for letters did not end within %s: add --scan\n", scanTimeout)
 
 		return nil, nil
 	}
@@ -223,7 +224,7 @@ func (a *app) lettersToShow(
 	letters = slices.DeleteFunc(letters, func(e inbox.Entry) bool { return !within.contains(e) })
 
 	if len(letters) > maxShown {
-		fmt.Fprintf(a.err, "note: only %d of %d collision letters are shown\n", maxShown, len(letters))
+		fmt.Fprintf(a.err, "note: only %d of %d letters are shown\n", maxShown, len(letters))
 		letters = letters[:maxShown]
 	}
 

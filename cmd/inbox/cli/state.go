@@ -22,6 +22,8 @@ func describeState(e inbox.Entry) string {
 		return poisonCopy
 	case !e.UnpublishedSince.IsZero():
 		return shortState(e) + ", its messages wait to be published"
+	case e.Refused:
+		return shortState(e) + "; " + aboutRefused
 	case e.Resolution == nil && e.Original != nil:
 		return shortState(e) + ", with an edited payload"
 	case e.Resolution == nil:

@@ -27,8 +27,8 @@ READY counts the processes that can receive a consumer's messages. HANDLED,
 FAILED and DUPLICATES cover the last hour. A number with a + is a lower bound.
 
 For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
-5 or more dead letters, apart from collision letters. --fail-if-stale 10m does
-so if, for longer than that,
+5 or more dead letters, apart from collision letters and refused-event letters.
+--fail-if-stale 10m does so if, for longer than that,
   - no process has been ready for a consumer (see inbox mark),
   - an event has been unprocessed, or an attempt has been running,
   - messages have waited to be published, or

@@ -60,6 +60,7 @@ type consumerStatus struct {
 	AtLeast       bool    `json:"at_least"`
 	BlockedKeys   int64   `json:"blocked_keys"`
 	Collisions    int64   `json:"collisions"`
+	Refused       int64   `json:"refused"`
 }
 
 func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
@@ -73,6 +74,7 @@ func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
 		AtLeast:       c.AtLeast,
 		BlockedKeys:   c.BlockedKeys,
 		Collisions:    c.Collisions,
+		Refused:       c.Refused,
 	}
 }
 

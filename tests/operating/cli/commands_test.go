@@ -136,7 +136,7 @@ func TestStatus(t *testing.T) {
 			"activity", "bytes", "consumers", "health", "partitions", "paused", "pauses", "processes", "stalls", "unpublished", "upkeep",
 		})
 		require.Equal(t, "fields of a consumer", slices.Sorted(maps.Keys(got["consumers"].([]any)[0].(map[string]any))), []string{
-			"at_least", "blocked_keys", "collisions", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",
+			"at_least", "blocked_keys", "collisions", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "refused", "waiting",
 		})
 
 		_, complaint := s.run(t, negative, "status", "--fail-if-dead=1")
