@@ -21,10 +21,10 @@ type consumersPage struct {
 
 	// The remaining fields are totals over all consumers. They also decide which columns are shown.
 	outcomes
-	Recorded, Unprocessed, Dead, Collisions int64
-	AtLeast, Estimated                      bool          // some count is a lower bound, or is extrapolated
-	Oldest                                  time.Duration // the age of the oldest unprocessed event
-	HasSwitch                               bool          // some consumer can be paused or resumed
+	Recorded, Unprocessed, Dead, Collisions, Refused int64
+	AtLeast, Estimated                               bool          // some count is a lower bound, or is extrapolated
+	Oldest                                           time.Duration // the age of the oldest unprocessed event
+	HasSwitch                                        bool          // some consumer can be paused or resumed
 }
 
 func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
@@ -64,6 +64,7 @@ func (p *consumersPage) addConsumer(c consumer) {
 	p.Recorded += c.Recorded
 	p.Dead += c.Stored.Dead
 	p.Collisions += c.Stored.Collisions
+	p.Refused += c.Stored.Refused
 	p.AtLeast = p.AtLeast || c.Stored.AtLeast
 	p.Estimated = p.Estimated || c.Estimated
 	p.Oldest = max(p.Oldest, c.Stored.OldestUnprocessed)

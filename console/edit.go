@@ -58,6 +58,13 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 		return nil, errHandled
 	}
 
+	if e.Refused {
+		return nil, problem{
+			http.StatusConflict, "This event cannot be edited",
+			"Nothing runs the letter of a refused event.",
+		}
+	}
+
 	undispatchable, err := c.findUndispatchable(ctx, e)
 	if err != nil {
 		return nil, err

@@ -81,10 +81,10 @@ func (s survey) unprocessed() (n int64) {
 	return n
 }
 
-// deadLetters counts the dead letters of all consumers, including collision letters.
+// deadLetters counts the dead letters of all consumers, including the letters of collisions and refused events.
 func (s survey) deadLetters() (n int64) {
 	for _, stored := range s.Stats.Consumers {
-		n += stored.Dead + stored.Collisions
+		n += stored.Dead + stored.Collisions + stored.Refused
 	}
 
 	return n

@@ -1,0 +1,92 @@
+package console_test
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestTheLetterOfARefusedEvent(t *testing.T) {
+	t.Parallel()
+
+	const (
+		tile      = "<dt>Refused-event letters</dt>"
+		advice    = "/docs/refused-events.md"
+		staysFree = "A refused event stays free to run"
+	)
+
+	// refuse returns the path of the letter's page, and a function that handles the event after the fix.
+	refuse := func(t *testing.T, db *testdb.DB) (s site, letter string, redeliver func()) {
+		t.Helper()
+
+		db.SetDuration(t, "Refusal", time.Millisecond) // a redelivery waits that long
+
+		service := fixture.New(t, db, fixture.Consumer("billing"), fixture.Source("orders"))
+		err := service.Handle("e1", func(context.Context) error { return service.Write(context.Background(), "e1") })
+		require.ErrorIs(t, err, inbox.ErrRefused)
+
+		always := func(*http.Request) bool { return true }
+		handler, err := console.New(service.Inbox, console.WithAuthorize(always), console.WithAuthorizeErase(always),
+			console.WithAuthorizePayloads(always), console.WithAuthorizeEdit(always))
+		require.OK(t, err)
+
+		return site{handler, service.Inbox}, "event?id=" + testdb.Dead(t, service.Inbox)[0].Key.String(), func() {
+			require.OK(t, service.Handle("e1", func(ctx context.Context) error { return service.Write(ctx, "e1") }))
+			db.RequireOnce(t, "e1")
+		}
+	}
+
+	requirePage := func(t *testing.T, s site, path string, wanted ...string) {
+		t.Helper()
+
+		page := get(s, path)
+		for _, text := range wanted {
+			if !strings.Contains(page, text) {
+				t.Errorf("/%s lacks %q", path, text)
+			}
+		}
+
+		for _, text := range []string{
+			`action="requeue`, `href="edit`, "ollision", "another payload", "rejected", "A redelivery is skipped", "never be handled",
+		} {
+			if strings.Contains(page, text) {
+				t.Errorf("/%s has %q", path, text)
+			}
+		}
+	}
+
+	testdb.ForEachDialect(t, "is counted and named, with advice instead of a requeue", func(t *testing.T, db *testdb.DB) {
+		s, letter, redeliver := refuse(t, db)
+
+		requirePage(t, s, "", tile)
+		requirePage(t, s, "consumer?name=billing", tile, "letters of refused events", advice)
+		requirePage(t, s, "dead", "0 in total, and 1 refused-event letter,", advice, staysFree)
+		requirePage(t, s, "search?state=dead", ">refused<", advice, staysFree)
+		requirePage(t, s, "event?id=e1", "the letter of a refused event", "which is not on record", advice, staysFree)
+		requirePage(t, s, strings.Replace(letter, "event?id", "edit?key", 1), "Nothing runs the letter of a refused event")
+
+		redeliver()
+		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused<", "This also deletes the letters")
+	})
+
+	for _, action := range []string{"discard", "erase"} {
+		testdb.ForEachDialect(t, "leaves its event free after "+action, func(t *testing.T, db *testdb.DB) {
+			s, letter, redeliver := refuse(t, db)
+
+			submit(t, s, action, formOf(get(s, letter), action))
+			require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
+			requirePage(t, s, letter, "which is not on record")
+
+			redeliver()
+			requirePage(t, s, "event?id=e1", "Messages with this id have left letters")
+		})
+	}
+}
