@@ -21,6 +21,7 @@ type gauges struct {
 	succeeded, failed                            *prometheus.Desc
 	retention, partitions, partitionEnd, bytes   *prometheus.Desc
 	unpublished, oldestUnpublished, collisions   *prometheus.Desc
+	refused                                      *prometheus.Desc
 
 	watched atomic.Pointer[inbox.Inbox]
 	queries singleflight.Group // concurrent scrapes share a query
@@ -61,6 +62,7 @@ func newGauges(c config) *gauges {
 
 		collisions: desc("collision_letters",
 			"Number of duplicates with another payload that wait for a decision.", "consumer"),
+		refused: desc("refused_letters", "Number of stored letters of refused events.", "consumer"),
 		unpublished: desc("unpublished_events",
 			"Number of handled events whose messages wait to be published.", "consumer"),
 		oldestUnpublished: desc("oldest_unpublished_seconds",
@@ -77,6 +79,7 @@ func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
 		g.oldest,
 		g.blocked,
 		g.collisions,
+		g.refused,
 		g.paused,
 		g.succeeded,
 		g.failed,
@@ -140,6 +143,7 @@ func (g *gauges) collectConsumers(ch chan<- prometheus.Metric, stats inbox.Stats
 		sendGauge(ch, g.atLeast, oneIf(c.AtLeast), consumer)
 		sendGauge(ch, g.blocked, float64(c.BlockedKeys), consumer)
 		sendGauge(ch, g.collisions, float64(c.Collisions), consumer)
+		sendGauge(ch, g.refused, float64(c.Refused), consumer)
 		sendGauge(ch, g.oldest, c.OldestUnprocessed.Seconds(), consumer)
 	}
 
@@ -210,6 +214,7 @@ func (g *gauges) byLabel(stats []inbox.ConsumerStats) map[string]inbox.ConsumerS
 			AtLeast:           sum.AtLeast || c.AtLeast,
 			BlockedKeys:       sum.BlockedKeys + c.BlockedKeys,
 			Collisions:        sum.Collisions + c.Collisions,
+			Refused:           sum.Refused + c.Refused,
 		}
 	}
 

@@ -128,6 +128,25 @@ func bury(t *testing.T, ib *inbox.Inbox, consumer string, msg *message.Message, 
 	requireOK(t, broker.Close())
 }
 
+func TestTheLetterOfARefusedEventIsCountedApart(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t)
+	msg := message.NewMessage("e1", nil)
+	msg.Metadata.Set("consumer", "billing")
+
+	_, _ = s.Middleware(func(*message.Message) ([]*message.Message, error) {
+		_, err := s.DB().ExecContext(context.Background(), "DELETE FROM inbox_steps") // lacks the message's context
+
+		return nil, err
+	})(msg)
+
+	s.has(t, `
+		inbox_refused_letters{consumer="billing",inbox="inbox"} 1
+		inbox_collision_letters{consumer="billing",inbox="inbox"} 0
+		inbox_unfinished_events{consumer="billing",inbox="inbox",state="dead"} 0`)
+}
+
 func TestEventsAreCountedByConsumer(t *testing.T) {
 	t.Parallel()
 

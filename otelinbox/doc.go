@@ -44,7 +44,7 @@
 //	inbox.consumer.state    inbox.unfinished.at_least  inbox.blocked_keys         inbox.retention
 //	inbox.subscriber.ready  inbox.unprocessed.oldest   inbox.upkeep.last_success  inbox.partitions
 //	inbox.scales_to_zero    inbox.unpublished          inbox.upkeep.last_failure  inbox.partitions.oldest_end
-//	                        inbox.unpublished.oldest   inbox.collision_letters
+//	                        inbox.unpublished.oldest   inbox.collision_letters    inbox.refused_letters
 //
 // The attribute messaging.consumer.group.name names the consumer.
 //

@@ -28,7 +28,7 @@ type gauges struct {
 	succeeded, failed                                metric.Int64ObservableGauge
 	retention, partitions, partitionEnd, size        metric.Int64ObservableGauge
 	state, unpublished, oldestUnpublished            metric.Int64ObservableGauge
-	ready, scalesToZero, collisionLetters            metric.Int64ObservableGauge
+	ready, scalesToZero, collisionLetters, refused   metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
@@ -93,6 +93,7 @@ func newGauges(in *instruments) (g *gauges, all []metric.Observable, err error) 
 		paused:  gauge("inbox.paused", "1", "1 for each consumer that is paused."),
 		collisionLetters: gauge("inbox.collision_letters", "{message}",
 			"Number of duplicates with another payload that wait for a decision."),
+		refused: gauge("inbox.refused_letters", "{message}", "Number of stored letters of refused events."),
 		succeeded: gauge("inbox.upkeep.last_success", "s",
 			"Unix time of an upkeep task's last success, in any process."),
 		failed: gauge("inbox.upkeep.last_failure", "s",
@@ -164,6 +165,7 @@ func (g *gauges) observeBacklog(o metric.Observer, stats inbox.Stats) {
 		o.ObserveInt64(g.atLeast, oneIf(c.AtLeast), g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.blocked, c.BlockedKeys, g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.collisionLetters, c.Collisions, g.ofConsumer(c.Consumer))
+		o.ObserveInt64(g.refused, c.Refused, g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.oldest, int64(c.OldestUnprocessed.Seconds()), g.ofConsumer(c.Consumer))
 	}
 

@@ -38,6 +38,29 @@ func bury(t *testing.T, ib *inbox.Inbox, consumer string, msg *message.Message, 
 	requireOK(t, broker.Close())
 }
 
+func TestTheLetterOfARefusedEventIsCountedApart(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	stop, err := s.Watch(s.ib)
+	requireOK(t, err)
+
+	_, _ = s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+		_, err := s.ib.DB().ExecContext(context.Background(), "DELETE FROM inbox_steps") // lacks the message's context
+
+		return nil, err
+	})(newMessage("e1"))
+
+	got := s.collect(t)
+	for _, want := range []string{"inbox.refused_letters 1", "inbox.collision_letters 0"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no %q in\n%s", want, got)
+		}
+	}
+
+	requireOK(t, stop())
+}
+
 func TestNumbers(t *testing.T) {
 	t.Parallel()
 

@@ -33,6 +33,7 @@ var incidents = map[string]string{
 		inbox_unfinished_events_at_least{consumer="c"} 1x45
 		inbox_dead_letters_total{consumer="c"} 0x34 1x10`,
 	"InboxKeysBlocked":             `inbox_blocked_keys{consumer="c"} 1x45`,
+	"InboxRefusedLettersStay":      `inbox_refused_letters{consumer="c"} 1x45`,
 	"InboxEventIDsCollide":         `inbox_collisions_total{consumer="c"} _x35 1x10`,
 	"InboxDuplicatesJumping":       `inbox_duplicates_total{consumer="c"} 0+600x45`,
 	"InboxUpkeepNotRunning":        `inbox_upkeep_last_success_timestamp_seconds{duty="stale"} 0x45`,
@@ -56,6 +57,7 @@ const ordinaryDay = `inbox_consumer_state{consumer="c", state="healthy"} 1x45
 	inbox_oldest_unprocessed_seconds{consumer="c"} _x37 700x2 stale
 	inbox_oldest_unpublished_seconds{consumer="c"} _x37 700x2 stale
 	inbox_blocked_keys{consumer="c"} _x37 1x2 stale
+	inbox_refused_letters{consumer="c"} _x30 1x9 stale
 	inbox_unfinished_events{consumer="c", state="dead"} 5x45
 	inbox_collisions_total{consumer="c"} 1x45
 	inbox_upkeep_last_success_timestamp_seconds{duty="stale"} 60+60x45

@@ -154,6 +154,18 @@ groups:
           description: Later events of these keys wait until you requeue or discard the dead letters.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxkeysblocked
 
+      - alert: InboxRefusedLettersStay
+        expr: |
+          max without (instance, pod) (inbox_refused_letters) > 0
+            or max without (instance, pod) (last_over_time(inbox_refused_letters[3m])) > 0
+              unless ignoring (consumer) max without (instance, pod) (inbox_up) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} has had letters of refused events for 15 minutes, now {{ $value }}."
+          description: The broker may not deliver these events again, and no requeue runs their letters. `inbox dead` shows the mistake.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxrefusedlettersstay
+
       # The second term covers a counter that was above 0 at its first scrape, for which increase returns 0.
       - alert: InboxEventIDsCollide
         expr: |

@@ -218,6 +218,11 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			`inbox_unfinished_events{inbox="i", consumer="c", state="dead"} 5x80`,
 			[]at{{19, ""}, {20, ""}, {34, ""}, {39, ""}, {40, ""}, {54, ""}, {55, ""}, {70, ""}},
 		},
+		"InboxRefusedLettersStay": {
+			`inbox_refused_letters{inbox="i", consumer="c"} 0x9 2x20 0x20`,
+			`inbox_refused_letters{inbox="i", consumer="c"} 0x9 2x13 0x27`,
+			[]at{{24, ""}, {26, `{consumer="c", inbox="i"}`}, {35, ""}},
+		},
 		"InboxKeysBlocked": {
 			`inbox_blocked_keys{inbox="i", consumer="c"} 0x9 2x20 0x20`,
 			`inbox_blocked_keys{inbox="i", consumer="c"} 0x50`,

@@ -165,7 +165,8 @@ func requireFits(t testing.TB, out, line string) {
 
 	for row := range strings.Lines(out) {
 		if n := utf8.RuneCountInString(strings.TrimRight(row, "\n")); n > 80 && looking.MatchString(line) && !strings.HasPrefix(line, "inbox show") &&
-			!strings.Contains(row, " fails: ") && !strings.HasPrefix(row, "    inbox: ") { // a pipe gets an error in one line
+			!strings.Contains(row, " fails: ") && !strings.Contains(row, ": refused: ") &&
+			!strings.HasPrefix(row, "    inbox: ") { // a pipe gets an error in one line
 			t.Errorf("%s: %q has %d columns", line, row, n)
 		}
 	}

@@ -77,6 +77,7 @@ var recipes = map[string]recipe{
 		},
 		told: []string{"billing has 1 blocked ordering key", "blocks its ordering key", "1 requeued"},
 	},
+	"InboxRefusedLettersStay": {happened: withRefusedEvent, told: []string{"KEY", "secret payload of e1"}},
 	"An erasure request":      {happened: withOldEvent, told: []string{"KEY", "1 erased"}},
 	"InboxDatabaseNotReached": {happened: withNothing, told: []string{"No unfinished events"}},
 	"InboxEventsUnprocessed": {
