@@ -11,13 +11,13 @@ import (
 
 // buildScript builds the program $3 inside the tree of commit $1. It uses today's versions of the dependencies, which are already
 // in the build cache, and does not optimize the commit's own packages. The programs of a commit share its tree, and so its
-// compiled packages.
+// compiled packages. The side modules become part of the root module, so that a program can import them too.
 const buildScript = `set -e
 cd "$(git rev-parse --show-toplevel)"
 tree=$(dirname "$2")/$1.src program=$(basename "$3")
 mkdir -p "$tree"
 git archive -o "$2.tar" "$1" -- . ':!tests' ':!docs'
-tar -xf "$2.tar" -C "$tree" --exclude testdata
+tar -xf "$2.tar" -C "$tree" --exclude testdata --exclude '*/go.mod'
 cp -R "$3" "$tree"
 cat tests/go.sum >>"$tree/go.sum"
 requires=$(go list -C "$3" -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{end}}' | grep -v watermill-inbox | sort -u)
