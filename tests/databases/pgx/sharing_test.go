@@ -209,6 +209,55 @@ func TestQuickEventsPassAListenerAndTwoSlowHandlers(t *testing.T) {
 	})
 }
 
+// In strict turns, each quick event would wait for the end of a slow call, so 100 events would see 100 slow calls.
+func TestQuickEventsPassAListenerAndTwoSlowBacklogs(t *testing.T) {
+	t.Parallel()
+
+	const slowCall, mostSlowCalls = time.Second, 60
+
+	a, config := newShop(t)
+	a.adopt(t, config)
+	a.listen(t)
+
+	var calls [2]atomic.Int32
+
+	for i := range calls {
+		ib, _, err := pgxinbox.New(a.pool, inbox.WithTable(a.DB.Inbox()), inbox.WithLogger(a.Log), fixture.Consumer(fmt.Sprint("slow-", i)))
+		require.OK(t, err)
+
+		keepBusy(t, 1, func(id string) {
+			_ = fixture.Handle(ib, message.NewMessage(id, nil), func(context.Context) error {
+				calls[i].Add(1)
+
+				select {
+				case <-time.After(slowCall):
+				case <-t.Context().Done():
+				}
+
+				return nil
+			})
+		})
+	}
+
+	slowCalls := func() int32 { return calls[0].Load() + calls[1].Load() }
+	require.Eventually(t, "two slow calls", func() bool { return slowCalls() >= 2 })
+
+	for done, id := range running.Numbered("quick-%d", 100) {
+		require.OK(t, a.deliver(id))
+
+		if slowCalls() > mostSlowCalls {
+			t.Fatalf("only %d quick events have finished beside %d slow calls", done+1, slowCalls())
+		}
+	}
+
+	first, second := calls[0].Load(), calls[1].Load()
+
+	keepBusy(t, 1, func(id string) { _ = a.deliver(id) })
+	require.Eventually(t, "both slow handlers advance beside an endless quick backlog", func() bool {
+		return calls[0].Load() >= first+2 && calls[1].Load() >= second+2
+	})
+}
+
 func TestThreeSlowConsumersMayReadOnTheOriginalPoolBesideAListener(t *testing.T) {
 	t.Parallel()
 
