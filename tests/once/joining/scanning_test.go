@@ -10,21 +10,39 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"sync"
+
+	"github.com/google/uuid"
+
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
+type address struct{ City string }
+
 type scanned struct {
-	tags []string
-	none []int
-	span pgtype.Range[int32]
-	json map[string]int
-	n    int
+	tags    []string
+	none    []int
+	span    pgtype.Range[int32]
+	json    map[string]int
+	home    address
+	noHome  *address
+	ids     []uuid.UUID
+	adapted address
+	n       int
 }
 
-const scannedColumns = `ARRAY['a', 'b'], NULL::int[], int4range(1, 5), '{"a": 1}'::jsonb, 7`
+const scannedColumns = `ARRAY['a', 'b'], NULL::int[], int4range(1, 5), '{"a": 1}'::jsonb, '{"City": "Oslo"}'::json, NULL::jsonb,
+	ARRAY['0198c5a1-7b3e-7c11-8000-000000000001'::uuid], '{"City": "Rome"}'::jsonb, 7`
 
-func scanAll(ctx context.Context, db *sql.DB, query string) (all []scanned, err error) {
+func (s *scanned) targets() []any {
+	types := pgtype.NewMap()
+
+	return []any{&s.tags, &s.none, &s.span, &s.json, &s.home, &s.noHome, types.SQLScanner(&s.ids), types.SQLScanner(&s.adapted), &s.n}
+}
+
+// scanAll calls meanwhile between Next and Scan.
+func scanAll(ctx context.Context, db *sql.DB, query string, meanwhile func(context.Context) error) (all []scanned, err error) {
 	rows, err := db.QueryContext(ctx, query)
 	if err != nil {
 		return nil, err
@@ -33,7 +51,7 @@ func scanAll(ctx context.Context, db *sql.DB, query string) (all []scanned, err 
 
 	for rows.Next() {
 		var s scanned
-		if err := rows.Scan(&s.tags, &s.none, &s.span, &s.json, &s.n); err != nil {
+		if err := errors.Join(meanwhile(ctx), rows.Scan(s.targets()...)); err != nil {
 			return nil, err
 		}
 
@@ -46,16 +64,19 @@ func scanAll(ctx context.Context, db *sql.DB, query string) (all []scanned, err 
 func TestPgxScansItsOwnTypes(t *testing.T) {
 	t.Parallel()
 
-	inBothModes(t, []testdb.Engine{testdb.PGX}, "as on the pool", func(t *testing.T, s *service) {
+	onlyPgx := []testdb.Engine{testdb.PGX}
+	nothing := func(context.Context) error { return nil }
+
+	inBothModes(t, onlyPgx, "as on the pool", func(t *testing.T, s *service) {
 		for _, query := range []string{
 			"SELECT " + scannedColumns + " FROM generate_series(1, 3)",
 			"INSERT INTO " + s.Table("effects") + " (event) VALUES ('a') RETURNING " + scannedColumns,
 		} {
-			want, err := scanAll(t.Context(), s.DB.DB, query)
+			want, err := scanAll(t.Context(), s.DB.DB, query, nothing)
 			require.OK(t, err)
 
-			compare := func(ctx context.Context) error {
-				got, err := scanAll(ctx, s.joined, query)
+			compare := func(ctx context.Context, meanwhile func(context.Context) error) error {
+				got, err := scanAll(ctx, s.joined, query, meanwhile)
 				if err == nil && !reflect.DeepEqual(got, want) {
 					err = fmt.Errorf("got %v, want %v", got, want)
 				}
@@ -63,21 +84,67 @@ func TestPgxScansItsOwnTypes(t *testing.T) {
 				return err
 			}
 
-			require.OK(t, compare(t.Context()))
-			require.OK(t, s.handle(t, compare))
+			require.OK(t, compare(t.Context(), nothing))
+			require.OK(t, s.handle(t, func(ctx context.Context) error { return compare(ctx, nothing) }))
 			require.OK(t, s.handle(t, func(ctx context.Context) error {
 				_, _ = s.joined.ExecContext(ctx, "SELECT 1/0") // gives each statement a savepoint
 
-				return compare(ctx)
+				return compare(ctx, nothing)
+			}))
+			require.OK(t, s.handle(t, func(ctx context.Context) error {
+				return compare(ctx, func(ctx context.Context) error { return s.Write(ctx, "buffers the rows") })
 			}))
 		}
 	})
 
-	on(t, []testdb.Engine{testdb.PGX}, "unless another statement has buffered the row", func(t *testing.T, s *service) {
-		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
-			row := s.joined.QueryRowContext(ctx, "SELECT ARRAY['a']")
+	on(t, onlyPgx, "in several goroutines of a handler", func(t *testing.T, s *service) {
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			var (
+				all  sync.WaitGroup
+				errs [200]error
+			)
 
-			return errors.Join(s.Write(ctx, "between"), row.Scan(new([]string)))
-		}), "read all rows before the handler's next statement")
+			for i := range errs {
+				all.Go(func() {
+					var got []int
+
+					errs[i] = s.joined.QueryRowContext(ctx, "SELECT ARRAY[$1::int]", i).Scan(&got)
+					if errs[i] == nil && got[0] != i {
+						errs[i] = fmt.Errorf("goroutine %d got %v", i, got)
+					}
+				})
+			}
+
+			all.Wait()
+
+			return errors.Join(errs[:]...)
+		}))
+	})
+
+	on(t, onlyPgx, "with a statement that is prepared on the pool", func(t *testing.T, s *service) {
+		stmt, err := s.joined.PrepareContext(t.Context(), "SELECT "+scannedColumns)
+		require.OK(t, err)
+
+		defer stmt.Close()
+
+		for range 5 {
+			var got scanned
+
+			require.OK(t, stmt.QueryRowContext(t.Context()).Scan(got.targets()...))
+			require.Equal(t, "values", fmt.Sprint(got.tags, got.adapted, len(got.ids)), "[a b] {Rome} 1")
+		}
+	})
+
+	on(t, onlyPgx, "and fails as on the pool", func(t *testing.T, s *service) {
+		for query, dest := range map[string]any{
+			`SELECT ARRAY['a']`:       new([]int),
+			`SELECT '[1]'::jsonb`:     new(address),
+			`SELECT NULL::jsonb`:      new(address),
+			`SELECT '{"a":1}'::bytea`: new(map[string]int),
+		} {
+			want := s.DB.QueryRowContext(t.Context(), query).Scan(dest)
+			got := s.joined.QueryRowContext(t.Context(), query).Scan(dest)
+			require.Equal(t, query, fmt.Sprint(got), fmt.Sprint(want))
+		}
 	})
 }
