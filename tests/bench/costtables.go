@@ -66,10 +66,16 @@ func (b bench) onCostTables(ctx context.Context, run func(costTables) error) err
 	return nil
 }
 
-func (c costTables) newInbox(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
-	ib, err := inbox.New(c.inboxDB, dialectOf(c.db), append(opts, inbox.WithTable(c.schema+".inbox"),
+func (c costTables) options() []inbox.Option {
+	return []inbox.Option{
+		inbox.WithTable(c.schema + ".inbox"),
 		inbox.WithConsumer(func(*message.Message) string { return consumer }),
-		inbox.WithSource(func(*message.Message) string { return topic }))...)
+		inbox.WithSource(func(*message.Message) string { return topic }),
+	}
+}
+
+func (c costTables) newInbox(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+	ib, err := inbox.New(c.inboxDB, dialectOf(c.db), append(opts, c.options()...)...)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@
 //   - rereading: a GORM handler that finds, creates and reads, with 16 in flight
 //   - contention: 8 handlers and 2 web clients that lock the same rows, in transactions of 15 statements at 1 ms
 //   - webquery: the microseconds that Inbox.DB adds to an unprepared query outside of a handler
+//   - rows: the processor time of wide rows, many rows, large values, arrays and JSON, against the plain pool
 //   - publishing: handlers that publish, with and without the deletion of published messages
 //   - duplicates: two and four instances that publish, on a backlog with a producer's duplicates
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
@@ -72,6 +73,7 @@ var groups = []benchGroup{
 	{"rereading", rereading},
 	{"contention", contention},
 	{"webquery", webQuery},
+	{"rows", rowCosts},
 	{"publishing", publishing},
 	{"duplicates", duplicates},
 	{"cost", cost},

@@ -358,6 +358,32 @@ func TestValuesDecodesEachColumn(t *testing.T) {
 	})
 }
 
+func TestEachRowMayHaveOtherDestinations(t *testing.T) {
+	t.Parallel()
+
+	inEachPlace(t, func(t *testing.T, c caller) {
+		rows, err := c.Query(c.ctx, "SELECT n FROM generate_series(1, 4) AS n")
+		require.OK(t, err)
+
+		defer rows.Close()
+
+		var (
+			number int
+			text   string
+		)
+
+		for _, dest := range []any{&number, nil, &text} {
+			require.Equal(t, "a row", rows.Next(), true)
+			require.OK(t, rows.Scan(dest))
+		}
+
+		require.Equal(t, "the first row", number, 1)
+		require.Equal(t, "the third row", text, "3")
+		require.Equal(t, "a row", rows.Next(), true)
+		require.ErrorNames(t, rows.Scan(new([]bool)), "can't scan into dest[0] (col: n)")
+	})
+}
+
 func TestRowsHaveNoValuesUnlessNextHasFoundARow(t *testing.T) {
 	t.Parallel()
 
