@@ -19,6 +19,7 @@ type problem struct {
 	alert    string // also the name of the service
 	noUpkeep bool   // the service does not call Inbox.Run
 	stored   bool   // the service uses store-then-process
+	lossy    bool   // the service stores no failed message, and gets each message only once
 
 	subscriberOptions []inbox.SubscriberOption
 
@@ -133,6 +134,22 @@ var problems = []problem{
 		cause:  func(_ context.Context, s *service) error { return s.publish(newEvent(0)) },
 		remedy: "the handler is fixed, and the blocking dead letter requeued",
 		fix:    func(ctx context.Context, s *service) error { return s.decideDeadLetter(ctx, s.inbox.Requeue) },
+	},
+	{
+		alert: "InboxRefusedLettersStay",
+		lossy: true,
+		handle: func(s *service, msg *message.Message) error {
+			// The mistake: a transaction that is stricter than the event's.
+			tx, err := s.inbox.DB().BeginTx(msg.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})
+			if err != nil {
+				return err
+			}
+
+			return tx.Commit()
+		},
+		cause:  func(_ context.Context, s *service) error { return s.publish(newEvent(0)) },
+		remedy: "the handler is fixed, and the letter discarded",
+		fix:    func(ctx context.Context, s *service) error { return s.decideDeadLetter(ctx, s.inbox.Discard) },
 	},
 	{
 		alert: "InboxEventIDsCollide",

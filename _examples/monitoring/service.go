@@ -110,13 +110,19 @@ func (s *service) deploy(ctx context.Context) (err error) {
 
 	var sub message.Subscriber = broker
 	how := append([]inbox.SubscriberOption{inbox.WithMaxAttempts(1)}, s.subscriberOptions...)
+	if s.lossy {
+		s.router.AddMiddleware(dropFailures)
+	}
+
 	if !s.stored {
 		how = append(how, inbox.WithStoreOnFailure())
 		s.router.AddMiddleware(s.inbox.Middleware)
 	}
 
-	if sub, err = s.inbox.Subscriber("billing", sub, how...); err != nil {
-		return err
+	if !s.lossy {
+		if sub, err = s.inbox.Subscriber("billing", sub, how...); err != nil {
+			return err
+		}
 	}
 
 	s.router.AddConsumerHandler("billing", topic, sub, func(msg *message.Message) error {
@@ -139,6 +145,15 @@ func (s *service) deploy(ctx context.Context) (err error) {
 	}
 
 	return s.startUpkeep(ctx)
+}
+
+// dropFailures stands in for a broker that does not deliver a nacked message again.
+func dropFailures(next message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		produced, _ := next(msg)
+
+		return produced, nil
+	}
 }
 
 // startUpkeep runs the upkeep until the service stops. It returns after the first pass of each duty.
