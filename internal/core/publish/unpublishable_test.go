@@ -26,6 +26,13 @@ func TestMarkRefusal(t *testing.T) {
 		"kafka: error decoding packet: message of length 352518912 too large or too small":                        false, // TLS mismatch
 		"kafka server: Messages are rejected since there are fewer in-sync replicas than required":                false,
 		"nats: maximum messages exceeded":                                                                         false, // a full stream
+		`pq: unsupported Unicode escape sequence (22P05)`:                                                         true,
+		`ERROR: invalid input syntax for type json (SQLSTATE=22P02)`:                                              true, // bun's driver
+		`Error 3140 (22032): Invalid JSON text: "Invalid value." at position 0 in value for column 't.payload'.`:  true,
+		"Error 4025 (23000): CONSTRAINT `t.payload` failed for `shop`.`t`":                                        true,
+		"Error 4025 (23000): CONSTRAINT `quota` failed for `shop`.`t`":                                            false,
+		"Error 167 (22003): Out of range value for column 'offset' at row 1":                                      false,
+		"delivery not confirmed for message [invoice]":                                                            false,
 		"nats: maximum bytes exceeded":                                                                            false,
 		"the server rejected a message: a queue is full or unavailable":                                           false,
 		"no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer":  false,

@@ -12,14 +12,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill-aws/sns"
 	"github.com/ThreeDotsLabs/watermill-aws/sqs"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // mockSQS has every queue, and rejects messages with the error codes of SQS's JSON protocol.
@@ -113,22 +109,7 @@ func TestAnOutputThatAWSRejectsIsPoisonedAtOnce(t *testing.T) {
 
 			pub, err := c.connect(t)
 			running.CloseLater(t, pub, err)
-
-			s, orders := fixture.NewShop(t, testdb.OpenWithEffects(t, testdb.Default())), running.NewBroker()
-
-			events, err := s.Inbox.Publisher("events", pub)
-			require.OK(t, err)
-
-			s.Start(t, orders, "orders", func(msg *message.Message) error {
-				invoice := c.output.Copy()
-				invoice.SetContext(msg.Context())
-
-				return events.Publish("invoices", invoice)
-			})
-
-			orders.DeliverIDs(t, "e1")
-			require.Equal(t, "poison copies", running.UUIDs(s.Poisoned()), []string{"e1"})
-			require.Equal(t, "the reason", strings.Contains(s.Poisoned()[0].Metadata.Get(middleware.ReasonForPoisonedKey), "too large or invalid"), true)
+			requirePoisonedAtOnce(t, pub, "invoices", c.output)
 		})
 	}
 }
