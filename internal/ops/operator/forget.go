@@ -29,30 +29,17 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 // the event's former identity. It makes old processes, which still use that identity, skip the event; see
 // inbox.WithFormerIdentity.
 func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
-	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) (found []identity.Key, err error) {
+	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) ([]identity.Key, error) {
 		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
 			return nil, err
 		}
 
 		links, err := tx.ReadLinks(ctx, key)
-		for _, l := range links {
-			if l.Relation != store.FormerIdentity {
-				continue
-			}
-
-			// Check that the record is still this event's placeholder. The placeholder may have been deleted, and an
-			// old process may have recorded the event under the same key since.
-			current, _, err := tx.PlaceholderOf(ctx, l.To)
-			if err != nil {
-				return nil, err
-			}
-
-			if current == key {
-				found = append(found, l.To)
-			}
+		if err != nil {
+			return nil, err
 		}
 
-		return found, err
+		return placeholdersAmong(ctx, tx, key, links)
 	})
 	if err != nil {
 		return err
@@ -65,4 +52,28 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 	}
 
 	return nil
+}
+
+// placeholdersAmong returns the placeholders to which an event's links lead.
+func placeholdersAmong(
+	ctx context.Context, tx *store.Tx, key identity.Key, links []store.Link,
+) (found []identity.Key, err error) {
+	for _, l := range links {
+		if l.Relation != store.FormerIdentity {
+			continue
+		}
+
+		// Check that the record is still this event's placeholder. The placeholder may have been deleted, and an old
+		// process may have recorded the event under the same key since.
+		current, _, err := tx.PlaceholderOf(ctx, l.To)
+		if err != nil {
+			return nil, err
+		}
+
+		if current == key {
+			found = append(found, l.To)
+		}
+	}
+
+	return found, nil
 }

@@ -114,6 +114,12 @@ func TestOnATerminal(t *testing.T) {
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 discarded") })
 		requireHas(t, shown.String(), "of 1001 discarded, ", "/s, ", " left")
 
+		c = s.command("forget", "--consumer=billing", "--all")
+		shown = onTerminal(t, c)
+		require.ErrorNames(t, c.Wait(), "exit status 1")
+		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 given up or erased") })
+		requireHas(t, shown.String(), " counted, ", "/s")
+
 		c = s.command("purge", "--older-than=0s", "--yes", "--yes")
 		shown = onTerminal(t, c)
 		require.OK(t, c.Wait())
