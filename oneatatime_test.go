@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
@@ -203,6 +202,17 @@ func TestAGoChannelsBacklogDelaysAStopForALimitedTime(t *testing.T) {
 	})
 }
 
+// failsIfCancelled treats a cancelled message as Watermill's Retry does, whose package would add a dependency to this module.
+func failsIfCancelled(next message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if err := msg.Context().Err(); err != nil {
+			return nil, err
+		}
+
+		return next(msg)
+	}
+}
+
 //nolint:paralleltest // replaces the default logger
 func TestAStopLogsHowManyEventsOfAGoChannelItHasDropped(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
@@ -211,7 +221,7 @@ func TestAStopLogsHowManyEventsOfAGoChannelItHasDropped(t *testing.T) {
 		events      int
 		middlewares []message.HandlerMiddleware
 	}{
-		"behind Retry":                        {20, []message.HandlerMiddleware{middleware.Retry{MaxRetries: 1}.Middleware}},
+		"behind Retry":                        {20, []message.HandlerMiddleware{failsIfCancelled}},
 		"when time runs out":                  {100, nil},
 		"and logs nothing if it has finished": {20, nil},
 	} {
