@@ -1,6 +1,6 @@
 package foreign_test
 
-// These tests follow step 3 of "Rebuild a read model" in docs/recipes.md.
+// These tests follow "Under a new name" and "Rewind the topic" in docs/replay.md.
 
 import (
 	"errors"

@@ -1,6 +1,6 @@
 package foreign_test
 
-// These tests follow "Tombstones" in docs/kafka.md, and "Rebuild a read model" in docs/recipes.md.
+// These tests follow "Tombstones" in docs/kafka.md, and "Under a new name" in docs/replay.md.
 
 import (
 	"context"

@@ -29,7 +29,7 @@ func readGuide(t testing.TB) (sections []section) {
 
 	var parts []string
 
-	for _, page := range []string{"troubleshooting.md", "operations.md"} {
+	for _, page := range []string{"troubleshooting.md", "operations.md", "replay.md"} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", page))
 		require.OK(t, err)
 
@@ -76,7 +76,7 @@ func TestTheGuide(t *testing.T) {
 	for _, s := range sections {
 		r, ok := recipes[s.title]
 		if !ok {
-			if len(s.commands)+len(s.sql) > 0 {
+			if len(s.commands)+len(s.sql) > 0 && shownElsewhere[s.title] == "" {
 				t.Errorf("nobody tries what the section %q says", s.title)
 			}
 

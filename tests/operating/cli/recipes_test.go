@@ -39,9 +39,11 @@ type scene struct {
 	meanwhile   func(t testing.TB) // what people do who do not type commands
 }
 
-// shownElsewhere has the sections without commands, and the tests that do what they say.
+// shownElsewhere has the sections without commands or with those of a broker, and the tests that do what they say.
 var shownElsewhere = map[string]string{
 	"Failover":                "tests/operating/cli/recipes_test.go requireReplayed",
+	"On Kafka":                "tests/brokers/replay/brokers_test.go openKafka",
+	"On JetStream":            "tests/brokers/replay/brokers_test.go openStream",
 	"InboxDuplicatesJumping":  "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
 	"InboxSubscriberNotReady": "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
 	"InboxRetentionTooShort":  "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
@@ -157,7 +159,7 @@ var recipes = map[string]recipe{
 			require.Equal(t, "events whose retention begins now", s.Int(t, recent), 2)
 		},
 	},
-	"Running an event again": {happened: withOldEvent, told: []string{"orders", "forgotten"}},
+	"One event": {happened: withOldEvent, told: []string{"orders", "forgotten"}},
 	"The same event was handled twice": {
 		happened: withOldEvent,
 		archived: func(t testing.TB, s *scene) {

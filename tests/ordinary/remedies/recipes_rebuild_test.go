@@ -25,19 +25,19 @@ func TestRebuildingAReadModel(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "under the middleware",
-		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		sections: []string{"docs/replay.md#under-a-new-name"},
 		run:      rebuild{add: addPlainView, mistake: keepingTheName}.run,
 		problem:  "0 rows, 0 stranded, view is not retired",
 		want:     rebuilt,
 	}, {
 		name:     "under AddHandler",
-		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		sections: []string{"docs/replay.md#under-a-new-name"},
 		run:      rebuild{add: addRetriedView, isStored: true, mistake: keepingStoredMessages}.run,
 		problem:  "8 rows, 2 stranded, view is retired",
 		want:     rebuilt,
 	}, {
 		name:     "under Subscriber",
-		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		sections: []string{"docs/replay.md#under-a-new-name"},
 		run:      rebuild{add: addStoredView, isStored: true, mistake: refusingOldEvents}.run,
 		problem:  "0 rows, 0 stranded, view is retired",
 		want:     rebuilt,
@@ -51,7 +51,7 @@ func TestRebuildingAReadModel(t *testing.T) {
 
 	follow(t, []remedy{{
 		name:     "with its isolation level",
-		sections: []string{"docs/recipes.md#rebuild-a-read-model"},
+		sections: []string{"docs/replay.md#under-a-new-name"},
 		engines:  []testdb.Engine{testdb.PQ}, // the other engines cannot report a transaction's level
 		run:      renameWithAnIsolationLevel,
 		problem:  "read committed",

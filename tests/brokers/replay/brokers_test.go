@@ -1,0 +1,169 @@
+package replay_test
+
+import (
+	"crypto/rand"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
+)
+
+// start rewinds a topic to its start, in place of a time.
+const start = ""
+
+// broker has the clients of one topic.
+type broker struct {
+	publisher  message.Publisher
+	subscriber func(group string) (message.Subscriber, error)
+	rewind     func(to string) // only the group "view"
+}
+
+func onEveryBroker(t *testing.T, scenario func(t *testing.T, s *service)) {
+	t.Helper()
+
+	on := func(name, server string, open func(t *testing.T, addr, topic string) broker) {
+		if !servers.Included(t, "postgres", server) {
+			return
+		}
+
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			topic := "orders-" + rand.Text()
+			db := testdb.OpenWithEffects(t, testdb.PGX)
+			scenario(t, &service{broker: open(t, servers.Addr(t, server), topic), t: t, db: db, topic: topic})
+		})
+	}
+
+	on("Kafka", "kafka", openKafka)
+	on("JetStream", "nats", func(t *testing.T, addr, topic string) broker { return openPreset(t, addr, topic) })
+	on("JetStream with an ordering key", "nats", func(t *testing.T, addr, topic string) broker {
+		return openPreset(t, addr, topic, nats.WithOrderingKey(func(*message.Message) string { return "order" }))
+	})
+	on("JetStream with Watermill's subscriber", "nats", openWatermill)
+}
+
+func openKafka(t *testing.T, addr, topic string) broker {
+	admin, err := sarama.NewClusterAdmin([]string{addr}, sarama.NewConfig())
+	running.CloseLater(t, admin, err)
+	require.OK(t, admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: 2, ReplicationFactor: 1}, false))
+
+	publisher, err := kafka.NewDurablePublisher(addr)
+	running.CloseLater(t, publisher, err)
+
+	subscriber := func(group string) (message.Subscriber, error) {
+		quickRebalance := kafka.WithClientConfig(func(c *sarama.Config) { c.Consumer.Group.Heartbeat.Interval = 200 * time.Millisecond })
+
+		return kafka.NewDurableSubscriber(addr, group+topic, quickRebalance, kafka.WithLogger(running.Log(t)))
+	}
+
+	rewind := func(to string) {
+		target := "--to-earliest"
+		if to != start {
+			target = quote(t, "--to-datetime 2027-01-08T08:00:00.000Z", "2027-01-08T08:00:00.000Z", to)
+		}
+
+		line := quote(t, "kafka-consumer-groups.sh --bootstrap-server HOST:9092 --group GROUP --topic orders --reset-offsets --to-earliest --execute",
+			"HOST:9092", addr, "GROUP", "view"+topic, "orders", topic, "--to-earliest", target)
+		tool, err := servers.KafkaConsumerGroups(t.Context(), strings.Fields(line)[1:]...)
+		require.OK(t, err)
+
+		output, err := tool.CombinedOutput()
+		if err != nil || !strings.Contains(string(output), "NEW-OFFSET") {
+			t.Fatalf("%s: %v\n%s", line, err, output)
+		}
+	}
+
+	return broker{publisher, subscriber, rewind}
+}
+
+func openPreset(t *testing.T, addr, topic string, opts ...nats.SubscriberOption) broker {
+	b, _ := openStream(t, addr, topic, "view_"+topic)
+	b.subscriber = func(group string) (message.Subscriber, error) {
+		return nats.NewDurableSubscriber(addr, group, append(opts, nats.WithLogger(running.Log(t)))...)
+	}
+
+	return b
+}
+
+// openWatermill creates the durable consumers beforehand, as docs/getting-started.md says.
+func openWatermill(t *testing.T, addr, topic string) broker {
+	b, js := openStream(t, addr, topic, "view")
+	b.subscriber = func(group string) (message.Subscriber, error) {
+		if _, err := js.ConsumerInfo(topic, group); err != nil {
+			_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{
+				Durable: group, DeliverGroup: group, DeliverSubject: natsgo.NewInbox(), AckPolicy: natsgo.AckExplicitPolicy, FilterSubject: topic,
+			})
+			require.OK(t, err)
+		}
+
+		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
+			URL: addr, QueueGroupPrefix: group,
+			JetStream: wmnats.JetStreamConfig{DurablePrefix: group, SubscribeOptions: []natsgo.SubOpt{natsgo.ManualAck()}},
+		}, running.Log(t))
+	}
+
+	return b
+}
+
+// openStream returns a broker without a subscriber. Its rewind makes the same requests as the page's commands.
+func openStream(t *testing.T, addr, topic, durable string) (broker, natsgo.JetStreamContext) {
+	conn, err := natsgo.Connect(addr, watermillnats.Patiently...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
+	require.OK(t, err)
+	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
+	require.OK(t, err)
+
+	publisher, err := nats.NewDurablePublisher(addr)
+	running.CloseLater(t, publisher, err)
+
+	rewind := func(to string) {
+		old, err := js.ConsumerInfo(topic, durable)
+		require.OK(t, err)
+
+		quote(t, `.config | del(.opt_start_time) | .deliver_policy = "by_start_sequence" | .opt_start_seq = 1`)
+
+		config := old.Config
+		config.OptStartTime, config.DeliverPolicy, config.OptStartSeq = nil, natsgo.DeliverByStartSequencePolicy, 1
+
+		if to != start {
+			config.OptStartSeq = firstSequence(t, js, topic, to)
+		}
+
+		require.OK(t, js.DeleteConsumer(topic, durable))
+		_, err = js.AddConsumer(topic, &config)
+		require.OK(t, err)
+	}
+
+	return broker{publisher: publisher, rewind: rewind}, js
+}
+
+// firstSequence does what `nats subscribe --since` does.
+func firstSequence(t *testing.T, js natsgo.JetStreamContext, topic, since string) uint64 {
+	at, err := time.Parse(time.RFC3339, since)
+	require.OK(t, err)
+	sub, err := js.SubscribeSync(topic, natsgo.StartTime(at), natsgo.HeadersOnly())
+	require.OK(t, err)
+	first, err := sub.NextMsg(require.Patience)
+	require.OK(t, err)
+	meta, err := first.Metadata()
+	require.OK(t, err)
+	require.OK(t, sub.Unsubscribe())
+
+	return meta.Sequence.Stream
+}
