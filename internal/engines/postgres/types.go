@@ -12,7 +12,7 @@ import (
 
 var _ store.ParsingEngine = Engine{}
 
-// NewParser returns nil unless the driver is pgx v5, whose public API the parser calls by reflection:
+// NewParser returns nil unless the driver is pgx v5, whose type map the parser uses by reflection:
 //
 //	types := driverConn.Conn().TypeMap()
 //	found, _ := types.TypeForName(name)
@@ -86,41 +86,60 @@ func (p *parser) Parse(index int, typeName string, raw []byte, dest any) (tried 
 	return true, c.plan.Scan(raw, dest)
 }
 
-// oidOf returns 0 for a registered type whose name has capitals, which database/sql's name hides.
+// oidOf returns the OID of the type that database/sql names, or 0 if several types have that name. The name lacks its
+// schema and its case.
 func (p *parser) oidOf(typeName string) uint32 {
-	if oid, ok := builtInOIDs.Load(typeName); ok {
-		return oid.(uint32)
-	}
-
 	if oid, err := strconv.ParseUint(typeName, 10, 32); err == nil { // pgx names an unknown type by its number
 		return uint32(oid)
 	}
 
-	found := p.methods.typeForName.Call([]reflect.Value{p.types, reflect.ValueOf(strings.ToLower(typeName))})[0]
-	if found.IsNil() {
-		return 0
+	found := p.builtInOID(typeName)
+
+	for oid, registered := range p.types.Elem().FieldByIndex(p.methods.registered).Seq2() {
+		if !strings.EqualFold(registered.Elem().FieldByName("Name").String(), typeName) {
+			continue
+		}
+
+		if found != 0 && found != uint32(oid.Uint()) {
+			return 0
+		}
+
+		found = uint32(oid.Uint())
 	}
 
-	oid := uint32(found.Elem().FieldByName("OID").Uint())
-	if oid < firstUsersOID {
-		builtInOIDs.Store(typeName, oid)
+	return found
+}
+
+// builtInOID asks an empty type map, which knows only PostgreSQL's own types. It returns 0 for any other name.
+func (p *parser) builtInOID(typeName string) (oid uint32) {
+	if known, ok := builtInOIDs.Load(typeName); ok {
+		return known.(uint32)
 	}
+
+	args := []reflect.Value{reflect.New(p.types.Type().Elem()), reflect.ValueOf(strings.ToLower(typeName))}
+	if found := p.methods.typeForName.Call(args)[0]; !found.IsNil() {
+		oid = uint32(found.Elem().FieldByName("OID").Uint())
+	}
+
+	builtInOIDs.Store(typeName, oid)
 
 	return oid
 }
 
-// The numbers below firstUsersOID are the same in every database, so builtInOIDs has them by name for all connections.
-const firstUsersOID = 10000
-
+// builtInOIDs has the results of builtInOID, which are the same for all connections.
 var builtInOIDs sync.Map
 
 // typeMethods has the result of findTypeMethods by type, because finding a method by name is slow.
 var typeMethods sync.Map
 
 // pgxTypeMethods has the methods that the parser calls, as functions of their receivers.
-type pgxTypeMethods struct{ conn, typeMap, typeForName, planScan reflect.Value }
+type pgxTypeMethods struct {
+	conn, typeMap, typeForName, planScan reflect.Value
 
-// findTypeMethods returns nil if a method is missing.
+	registered []int // the index of the type map's private field with the program's own types
+}
+
+// findTypeMethods returns nil if a method or the field is missing.
 func findTypeMethods(driverConn reflect.Type) *pgxTypeMethods {
 	conn, _ := driverConn.MethodByName("Conn")
 	if !isGetter(conn) {
@@ -134,10 +153,11 @@ func findTypeMethods(driverConn reflect.Type) *pgxTypeMethods {
 
 	typeForName, hasTypes := types.Type.Out(0).MethodByName("TypeForName")
 	planScan, hasPlans := types.Type.Out(0).MethodByName("PlanScan")
+	registered, hasField := types.Type.Out(0).Elem().FieldByName("oidToType")
 
-	if !hasTypes || !hasPlans {
+	if !hasTypes || !hasPlans || !hasField || registered.Type.String() != "map[uint32]*pgtype.Type" {
 		return nil
 	}
 
-	return &pgxTypeMethods{conn: conn.Func, typeMap: types.Func, typeForName: typeForName.Func, planScan: planScan.Func}
+	return &pgxTypeMethods{conn.Func, types.Func, typeForName.Func, planScan.Func, registered.Index}
 }

@@ -6,14 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
+	"sync"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgtype"
-
-	"sync"
-
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -146,5 +147,65 @@ func TestPgxScansItsOwnTypes(t *testing.T) {
 			got := s.joined.QueryRowContext(t.Context(), query).Scan(dest)
 			require.Equal(t, query, fmt.Sprint(got), fmt.Sprint(want))
 		}
+	})
+}
+
+// database/sql names a column's type in capitals and without its schema.
+func TestPgxScansTypesThatShareAName(t *testing.T) {
+	t.Parallel()
+
+	type three struct{ A, B, C string }
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "as on the pool", func(t *testing.T, db *testdb.DB) {
+		s, other := newService(t, db), testdb.Open(t, testdb.PGX)
+		names := []string{db.Table("address"), db.Table("Line"), db.Table("Unique")}
+
+		for _, name := range names {
+			db.Exec(t, "CREATE TYPE "+name+" AS (a text, b text, c text)")
+		}
+
+		db.Exec(t, "CREATE TYPE "+other.Table("address")+" AS (city text, zip text)")
+
+		scan := func(ctx context.Context, name string, meanwhile func()) error {
+			var got three
+
+			row := s.joined.QueryRowContext(ctx, "SELECT ROW('a', 'b', 'c')::"+name)
+			meanwhile()
+
+			err := row.Scan(&got)
+			if err == nil && got != (three{"a", "b", "c"}) {
+				err = fmt.Errorf("%s: got %v", name, got)
+			}
+
+			return err
+		}
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			err := inbox.Raw(ctx, func(driverConn any) error {
+				conn := driverConn.(*stdlib.Conn).Conn()
+
+				for _, name := range append(names, other.Table("address")) {
+					loaded, err := conn.LoadType(ctx, name)
+					if err != nil {
+						return err
+					}
+
+					loaded.Name = strings.Trim(name[strings.Index(name, ".")+1:], `"`) // as LoadTypes names it
+					conn.TypeMap().RegisterType(loaded)
+				}
+
+				return nil
+			})
+
+			for _, name := range names {
+				err = errors.Join(err, scan(ctx, name, func() {}))
+			}
+
+			buffer := func() { err = errors.Join(err, s.Write(ctx, "between")) }
+			require.OK(t, scan(ctx, names[2], buffer))
+			require.ErrorNames(t, scan(ctx, names[0], buffer), "read all rows before the handler's next statement")
+
+			return err
+		}))
 	})
 }
