@@ -1,10 +1,10 @@
 package cli
 
 import (
-	"github.com/spf13/cobra"
-
 	"context"
 	"slices"
+
+	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 )
