@@ -81,7 +81,12 @@ func (r *idReader) readObject(objects *json.Decoder) error {
 		return errors.New("the id is neither a string nor a number")
 	}
 
-	return r.readRow(cells)
+	err := r.readRow(cells)
+	if missing, ok := errors.AsType[missingColumnError](err); ok { // JSON has no header to blame
+		return fmt.Errorf("it has the fields %q, but --where needs %q", names, missing.name)
+	}
+
+	return err
 }
 
 // decodeFields reads the next object, and returns its field names and values. Unlike decoding into a map, it keeps

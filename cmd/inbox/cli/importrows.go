@@ -44,7 +44,7 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 		case !found:
 			return false, fmt.Errorf("--where %q: want COLUMN=VALUE", condition)
 		case i < 0:
-			return false, fmt.Errorf("--where: the file has no header with the column %q", name)
+			return false, missingColumnError{name}
 		case slices.Contains(tested, i):
 			return false, fmt.Errorf("--where names the column %q twice: run the import once for each value", name)
 		case cells[i] != wanted:
@@ -59,6 +59,13 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 	err := f.checkOtherColumns(header, idIndex, tested, cells)
 
 	return err == nil, err
+}
+
+// missingColumnError says that a row lacks a column of --where.
+type missingColumnError struct{ name string }
+
+func (e missingColumnError) Error() string {
+	return fmt.Sprintf("--where: the file has no header with the column %q", e.name)
 }
 
 // skip notes a row that --where has left out. value is the row's cell, and wanted is the value in the condition.

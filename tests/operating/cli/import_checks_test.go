@@ -200,6 +200,8 @@ func TestImportComparesWithTheService(t *testing.T) {
 
 		s.refuses(t, usage, importing(shared), "line 2", "consumer", "--where")
 		s.refuses(t, usage, importing(shared, "--where=handler=billing"), "no header")
+		s.refuses(t, usage, importing(writeFile(t, `[{"event_id":"a"},{"event_id":"b","status":"done"}]`), "--where=status=done"),
+			`object 1: it has the fields ["event_id"], but --where needs "status"`)
 		s.refuses(t, negative, importing(shared, "--where=consumer=Billing"), "none of the 2 rows")
 		require.Equal(t, "output", s.imports(t, importing(shared, "--where=consumer=billing")...),
 			"1 ids imported, 0 already on record\n1 rows do not match --where; they have values such as [\"mailer\"]\n")
