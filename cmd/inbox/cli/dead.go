@@ -74,10 +74,10 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 		why := plural(int64(e.Attempts), "attempt")
 
 		switch {
-		case e.Collision:
-			why = "not attempted"
 		case e.Refused:
 			why = "refused"
+		case e.Collision, e.Rejected && e.Attempts == 0: // a dead letter on arrival, as for a missing id
+			why = "not attempted"
 		case e.Rejected:
 			why = "rejected"
 		}
