@@ -110,7 +110,7 @@ func doneText(r *http.Request) string {
 			done = "edited and requeued"
 		}
 
-		return events(n) + " " + done + "." + holdersText(r.URL.Query())
+		return events(n) + " " + done + "."
 	}
 
 	return ""

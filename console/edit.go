@@ -27,6 +27,9 @@ type editPage struct {
 	Copied   bool // the dead letter has a poison copy
 }
 
+// Change says why the form is outdated.
+func (p editPage) Change() string { return describeChange(phaseDead, p.Entry) }
+
 // refusedEdit is an error that returns the form to the user, so that their text is not lost.
 type refusedEdit struct{ page editPage }
 
@@ -74,7 +77,12 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 		return nil, errNoSubscriber
 	}
 
-	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload), Copied: len(c.findCopied(ctx, e)) > 0}
+	p := editPage{
+		Entry:    e,
+		Reason:   draftOf(r).Reason,
+		Obstacle: editObstacle(e.Message.Payload),
+		Copied:   len(c.findCopied(ctx, e)) > 0,
+	}
 	if p.Obstacle == "" {
 		p.Text, p.Indented = editableText(e.Message.Payload)
 	}

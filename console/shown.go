@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -13,91 +12,128 @@ import (
 )
 
 // A form acts only on the state that its page showed. It carries that state in a hidden field, and its action reads the
-// state again. At any difference the action changes nothing, and returns a conflict.
+// state again. If that state has changed, the action returns a conflict.
 //
 //	keys       a stamp for each event that the form changes
-//	letters    a stamp for each further collision letter that an erasure deletes
+//	letters    a stamp for each further letter that an erasure deletes
 //	revision   the dead letter that is edited, see inbox.Entry.Revision
 //	pause      the pause that the form sets or ends, see pauseState
 //	mark       the mark that the form replaces, see markState
 
-// conflict is the refusal of a form whose page is outdated. Its page links to the events, or to the consumer.
-type conflict struct {
-	problem
-	Events   []inbox.Key
-	Consumer string
+// phase is the part of an event's life in which its forms stay the same. Failed attempts do not end a phase: they only
+// move an event between received, leased and waiting. A phase is one character, because a form has up to 1,000 stamps.
+type phase string
+
+const (
+	phaseUnrecorded  phase = "n"
+	phaseUnhandled   phase = "h" // the handler is retried
+	phaseUnpublished phase = "p" // the publishing of the outputs is retried
+	phaseDead        phase = "d"
+	phaseFinished    phase = "f"
+)
+
+// phaseOf returns an event's phase. An event that is not on record has an entry with only a key.
+func phaseOf(e inbox.Entry) phase {
+	switch {
+	case e.State == "":
+		return phaseUnrecorded
+	case e.State == inbox.StateDead:
+		return phaseDead
+	case hasUnpublished(e):
+		return phaseUnpublished
+	case e.State == inbox.StateProcessed:
+		return phaseFinished
+	default:
+		return phaseUnhandled
+	}
 }
 
-// errChanged mentions a double click, because its two requests may reach different processes.
-var errChanged = problem{
-	http.StatusConflict, "The state has changed since you opened the page",
-	"This request has changed nothing. If you clicked twice, the first click may have made the change. " +
-		"Review the current state before you try again.",
+func (p phase) isRetried() bool { return p == phaseUnhandled || p == phaseUnpublished }
+
+// stamp is what a form knows about an event.
+type stamp struct {
+	phase   phase
+	details string // see detailsOf
 }
 
-// stamp returns an event's key and a hash of its state, joined by a dot. It uses only the fields that lists and lookups
-// both fill in. An event that is not on record has an entry with only a key.
-func stamp(e inbox.Entry) string {
-	isUnpublished := e.State != inbox.StateDead && !e.UnpublishedSince.IsZero()
-	state := fmt.Sprintln(e.State, e.Attempts, isUnpublished, e.Resolution != nil, e.Erasure != nil,
-		e.ReceivedAt.UnixMicro(), e.ProcessedAt.UnixMicro(), e.NextAttemptAt.UnixMicro(), e.DeadAt.UnixMicro())
-	hash := sha256.Sum256([]byte(state))
+// detailsOf returns a hash of what must not change within a phase. Lists and lookups both fill in its fields, except
+// that a list needs addEdits.
+func detailsOf(e inbox.Entry, p phase) string {
+	details := fmt.Sprintln(e.ReceivedAt.UnixMicro(), e.ProcessedAt.UnixMicro(), e.Resolution != nil, e.Erasure != nil)
 
-	return fmt.Sprintf("%s.%x", e.Key, hash[:6])
+	if p == phaseUnhandled {
+		details += fmt.Sprintln(len(e.Edits))
+	}
+
+	if p == phaseDead { // an edit requeues the dead letter, and so changes its time too
+		details += fmt.Sprintln(e.Attempts, e.DeadAt.UnixMicro())
+	}
+
+	hash := sha256.Sum256([]byte(details))
+
+	return fmt.Sprintf("%x", hash[:5])
 }
 
-// stamps returns the value of a form's field for these events.
-func stamps(entries []inbox.Entry) string {
+// formatStamps returns the value of a form's field for these events.
+func formatStamps(entries []inbox.Entry) string {
 	list := make([]string, len(entries))
 	for i, e := range entries {
-		list[i] = stamp(e)
+		list[i] = formatStamp(e)
 	}
 
 	return strings.Join(list, " ")
 }
 
-// keysOfStamps returns the keys in a form's field. It reports whether all of them are valid.
-func keysOfStamps(field string) (keys []inbox.Key, ok bool) {
-	for stamp := range strings.FieldsSeq(field) {
-		text, _, _ := strings.Cut(stamp, ".")
+func formatStamp(e inbox.Entry) string {
+	return fmt.Sprintf("%s.%s.%s", e.Key, phaseOf(e), detailsOf(e, phaseOf(e)))
+}
 
-		key, ok := parseKey(text)
+// stamps has the stamps of a form.
+type stamps map[inbox.Key]stamp
+
+// parse adds the stamps in a form's field, and returns their keys in order. It reports whether all keys are valid.
+func (s stamps) parse(field string) (keys []inbox.Key, ok bool) {
+	for text := range strings.FieldsSeq(field) {
+		keyText, state, _ := strings.Cut(text, ".")
+		phaseText, details, _ := strings.Cut(state, ".")
+
+		key, ok := parseKey(keyText)
 		if !ok {
 			return nil, false
 		}
 
 		keys = append(keys, key)
+		s[key] = stamp{phase: phase(phaseText), details: details}
 	}
 
 	return keys, true
 }
 
-// changedKeys returns the keys of the events whose stamps are only in a form's field, or only among the current entries.
-func changedKeys(field string, current []inbox.Entry) []inbox.Key {
-	unmatched := make(map[string]bool)
-	for stamp := range strings.FieldsSeq(field) {
-		unmatched[stamp] = true
+// addEdits fills in the edits of those entries for which they matter. Only a lookup of each event reads its edits.
+func (c *console) addEdits(ctx context.Context, entries []inbox.Entry, matter func(e inbox.Entry) bool) error {
+	wanted := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return !matter(e) })
+	if len(wanted) == 0 {
+		return nil
 	}
 
-	var changed []inbox.Key
+	edits := make(map[inbox.Key][]inbox.Attribution)
 
-	for _, e := range current {
-		if !unmatched[stamp(e)] {
-			changed = append(changed, e.Key)
+	for e, err := range c.ib.Entries(ctx, inbox.Filter{Keys: keysOf(wanted), Brief: true}) {
+		if err != nil {
+			return err
 		}
 
-		delete(unmatched, stamp(e))
+		edits[e.Key] = e.Edits
 	}
 
-	for stamp := range unmatched {
-		keys, _ := keysOfStamps(stamp)
-		changed = append(changed, keys...)
+	for i, e := range entries {
+		entries[i].Edits = edits[e.Key]
 	}
 
-	slices.SortFunc(changed, func(a, b inbox.Key) int { return slices.Compare(a[:], b[:]) })
-
-	return slices.Compact(changed)
+	return nil
 }
+
+func isUnhandled(e inbox.Entry) bool { return phaseOf(e) == phaseUnhandled }
 
 // currentEntries returns an entry for each key, also if its event is not on record.
 func (c *console) currentEntries(ctx context.Context, keys []inbox.Key) ([]inbox.Entry, error) {

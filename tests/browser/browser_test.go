@@ -51,7 +51,7 @@ func startProgram(t *testing.T, folder string, flags ...string) string {
 	return strings.Fields(line)[1]
 }
 
-var refusedOnPurpose = regexp.MustCompile(`/(nothing|requeue|requeue-edited|discard|erase|pause|resume)$`)
+var refusedOnPurpose = regexp.MustCompile(`/(nothing|requeue|requeue-edited|discard|cancel|erase|pause|resume)$`)
 
 // open opens a browser window, and fails the test if a page breaks its policy.
 func open(t *testing.T) context.Context {

@@ -2,7 +2,9 @@ package browser
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"regexp"
 	"strconv"
 	"testing"
 
@@ -21,7 +23,7 @@ func publish(t *testing.T, address, id, payload string) {
 	requireOK(t, response.Body.Close())
 }
 
-// followRefusal waits for a page with the status 409 and a reason, follows its link, and waits for texts there.
+// followRefusal waits for a page with the status 409 and a reason, follows its way back, and waits for texts there.
 func followRefusal(ctx context.Context, t *testing.T, reason string, texts ...string) {
 	t.Helper()
 	waitForText(ctx, t, reason)
@@ -31,7 +33,7 @@ func followRefusal(ctx context.Context, t *testing.T, reason string, texts ...st
 		t.Fatalf("the status is %d", status)
 	}
 
-	do(ctx, t, chromedp.Click(`#main a`))
+	do(ctx, t, chromedp.Click(`#main a.button`))
 	waitForText(ctx, t, texts...)
 }
 
@@ -44,8 +46,14 @@ func TestAnErasureLeavesALetterThatItsPageHasNotShown(t *testing.T) {
 	publish(t, address, "order-1", "paid")
 	visit(bob, t, address+"event?id=order-1", "not attempted")
 
-	do(ann, t, chromedp.Click(question+" button"))
+	do(ann, t, chromedp.SendKeys(question+" [name=reason]", "ticket 7 & 8"), chromedp.Click(question+" button"))
+	waitForText(ann, t, "has changed", "order-1#", "is a new letter")
 	followRefusal(ann, t, "has changed", "have left collision letters", "not attempted")
+
+	// The current form is open, and has the reason.
+	expectText(ann, t, question, "also erases a collision letter")
+	do(ann, t, chromedp.Click(question+" button"))
+	waitForText(ann, t, "1 event erased.", "ticket 7 & 8")
 }
 
 func TestARefusedErasureLeavesEveryLetter(t *testing.T) {
@@ -96,4 +104,85 @@ func TestAnEditThatIsSentAgainIsRefused(t *testing.T) {
 	ask(ctx, t, chromedp.Evaluate[string](`document.querySelector("#main").innerHTML = `+strconv.Quote(form)))
 	do(ctx, t, send)
 	followRefusal(ctx, t, "has changed", "Processed")
+}
+
+func TestFailedAttemptsOutdateNoForm(t *testing.T) {
+	t.Parallel()
+
+	address, ann, bob := startShop(t, "retrying"), open(t), open(t)
+
+	// awaitAttempts returns when every event has failed again.
+	awaitAttempts := func() {
+		for _, id := range []string{"order-1", "order-4"} {
+			do(bob, t, chromedp.Navigate(address+"event?id="+id))
+			failures := regexp.MustCompile(`Attempt (\d+) failed`).FindAllStringSubmatch(textOf(bob, t, ".life"), -1)
+			last, _ := strconv.Atoi(failures[len(failures)-1][1])
+			visit(bob, t, address+"event?id="+id, fmt.Sprintf("Attempt %d failed", last+2))
+		}
+	}
+
+	visit(ann, t, address+"event?id=order-1", "Retry now")
+	awaitAttempts()
+	do(ann, t, chromedp.Click("[action=requeue] button"), chromedp.WaitVisible(".done, .empty"))
+	expectText(ann, t, "#main", "1 event requeued.")
+
+	do(ann, t, chromedp.Navigate(address+"event?id=order-2"), confirmation("erase"))
+	awaitAttempts()
+	do(ann, t, chromedp.Click(question+" button"), chromedp.WaitVisible(".done, .empty"))
+	expectText(ann, t, "#main", "1 event erased.")
+
+	visit(ann, t, address+"search?state=unprocessed", "Cancel 3 unprocessed")
+	do(ann, t, confirmation("cancel"))
+	awaitAttempts()
+	do(ann, t, chromedp.Click(question+" button"), chromedp.WaitVisible(".done, .empty"))
+	expectText(ann, t, "#main", "3 events cancelled.")
+}
+
+func TestAnEditOutdatesTheFormOfAWaitingEvent(t *testing.T) {
+	t.Parallel()
+
+	address, ann, bob := startShop(t, "failures"), open(t), open(t)
+	event := address + "event?id=order-2"
+
+	do(ann, t, chromedp.Navigate(address+"search?error=bank"), confirmation("cancel"))
+
+	// The event waits again, as it did on Ann's page, but with another payload.
+	do(bob, t, chromedp.Navigate(event), chromedp.Click("[action=requeue] button"))
+	waitForText(bob, t, "dead-lettered")
+	do(bob, t, chromedp.Click(`.decisions a[href^="edit"]`), chromedp.WaitVisible("textarea"),
+		chromedp.SetValue("textarea", "fail again"), chromedp.Click(".edit button.main"))
+	waitForText(bob, t, "edited and requeued")
+	visit(bob, t, event, "Retry now")
+
+	resize(ann, t, 360)
+	do(ann, t, chromedp.SendKeys(question+" [name=reason]", "withdrawn"), chromedp.Click(question+" button"))
+	waitForText(ann, t, "has changed", "order-2 of billing was edited")
+	checkLayout(ann, t, "conflict-360")
+	followRefusal(ann, t, "has changed", "1 match.")
+
+	do(ann, t, chromedp.Click(question+" button"))
+	waitForText(ann, t, "1 event cancelled.")
+	visit(ann, t, event, "withdrawn")
+}
+
+func TestAConflictLeadsBackToItsGroup(t *testing.T) {
+	t.Parallel()
+
+	address, ann, bob := startShop(t, "failures"), open(t), open(t)
+
+	publish(t, address, "order-5", "reject")
+	visit(ann, t, address+"dead", "2 in total")
+	do(ann, t, confirmation("discard"))
+
+	do(bob, t, chromedp.Navigate(address+"event?id=order-5"), chromedp.Click("[action=requeue] button"))
+	waitForText(bob, t, "1 event requeued.", "rejected without further attempts")
+
+	do(ann, t, chromedp.SendKeys(question+" [name=reason]", "paid in cash"), chromedp.Click(question+" button"))
+	waitForText(ann, t, "order-5 of billing was attempted again")
+	expectNoText(ann, t, "#main", "order-3")
+	followRefusal(ann, t, "has changed", "2 events of billing")
+
+	do(ann, t, chromedp.Click(question+" button"))
+	waitForText(ann, t, "2 events discarded.")
+	visit(ann, t, address+"event?id=order-3", "paid in cash")
 }

@@ -1,6 +1,7 @@
 package console_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -48,6 +49,44 @@ func TestEachPageOnEachDatabase(t *testing.T) {
 	})
 }
 
+// lostAck withholds the ack of its first message, and hands that message to the test instead.
+type lostAck struct {
+	message.Subscriber
+
+	unacked chan *message.Message
+}
+
+func (s lostAck) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	received, err := s.Subscriber.Subscribe(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+
+	passed := make(chan *message.Message)
+
+	go func() {
+		defer close(passed)
+
+		isFirst := true
+
+		for msg := range received {
+			if isFirst {
+				s.unacked <- msg
+
+				msg, isFirst = msg.CopyWithContext(), false
+			}
+
+			select {
+			case passed <- msg:
+			case <-ctx.Done():
+			}
+		}
+	}()
+
+	return passed, nil
+}
+
+// The broker delivers the unacked message again, and the producer also resends it.
 func TestARedeliveryThroughRabbitMQ(t *testing.T) {
 	t.Parallel()
 
@@ -66,10 +105,12 @@ func TestARedeliveryThroughRabbitMQ(t *testing.T) {
 			subscriber, err := amqp.NewDurableSubscriber(url, "billing")
 			running.CloseLater(t, subscriber, err)
 
+			broker := lostAck{subscriber, make(chan *message.Message, 1)}
+
 			var attempts atomic.Int64
 
 			// With one ordering key, the last event is handled only after the redelivery.
-			_, err = s.ib.AddConsumerHandler(router, "billing", topic, subscriber, func(msg *message.Message) error {
+			_, err = s.ib.AddConsumerHandler(router, "billing", topic, broker, func(msg *message.Message) error {
 				if msg.UUID == "last" {
 					return nil
 				}
@@ -85,12 +126,14 @@ func TestARedeliveryThroughRabbitMQ(t *testing.T) {
 			require.Eventually(t, "e1 is a dead letter", func() bool { return len(s.deadIDs(t)) == 1 })
 			submit(t, s, action, formOf(get(s, "event?id=e1"), action))
 
+			(<-broker.unacked).Nack()
 			running.Publish(t, publisher, topic, message.NewMessage("e1", []byte("order")))
 			running.Publish(t, publisher, topic, message.NewMessage("last", nil))
 			require.Eventually(t, "the last event is processed", func() bool { return strings.Contains(get(s, "event?id=last"), "<b>Processed</b>") })
 
 			require.Equal(t, "attempts of e1", attempts.Load(), 1)
 			require.Equal(t, "dead letters", len(s.deadIDs(t)), 0)
+			require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
 		})
 	}
 }

@@ -55,7 +55,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		}
 
 		for _, text := range []string{
-			`action="requeue`, `href="edit`, "ollision", "another payload", "rejected", "A redelivery is skipped", "never be handled",
+			`action="requeue`, `href="edit`, "ollision letter", "but another payload", "rejected", "A redelivery is skipped", "never be handled",
 		} {
 			if strings.Contains(page, text) {
 				t.Errorf("/%s has %q", path, text)
@@ -66,7 +66,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 	testdb.ForEachDialect(t, "is counted and named, with advice instead of a requeue", func(t *testing.T, db *testdb.DB) {
 		s, letter, redeliver := refuse(t, db)
 
-		requirePage(t, s, "", tile)
+		requirePage(t, s, "", tile, `#dead">1 refused-event letter<`)
 		requirePage(t, s, "consumer?name=billing", tile, "letters of refused events", advice)
 		requirePage(t, s, "dead", "0 in total, and 1 refused-event letter,", advice, staysFree)
 		requirePage(t, s, "search?state=dead", ">refused<", advice, staysFree)
@@ -74,7 +74,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		requirePage(t, s, strings.Replace(letter, "event?id", "edit?key", 1), "Nothing runs the letter of a refused event")
 
 		redeliver()
-		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused<", "This also deletes the letters")
+		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused<", "This also erases the letters")
 	})
 
 	for _, action := range []string{"discard", "erase"} {

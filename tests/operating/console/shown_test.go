@@ -70,25 +70,29 @@ func (s shop) collide(t *testing.T, payload string) inbox.Key {
 	return matches[0].Key
 }
 
+// holders finds the consumers that the page after an erasure lists with data.
+const holders = `</a> of ([^:]+): <b>holds data`
+
 func TestAnErasure(t *testing.T) {
 	t.Parallel()
 
-	event, links := "event?id="+keyOf("e1").String(), []string{keyOf("e1").String()}
+	event := "event?id=" + keyOf("e1").String()
 
 	testdb.ForEachDialect(t, "is refused if a collision letter has arrived after its page", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db)
 		form := formOf(get(s, event), "erase")
-		s.collide(t, "paid")
+		letter := s.collide(t, "paid")
 
-		require.Equal(t, "the links", submitOutdated(t, s, "erase", form), links)
+		require.Equal(t, "the links", submitOutdated(t, s, "erase", form), []string{letter.String()})
 		require.Equal(t, "letters", len(s.deadIDs(t)), 1)
 
 		submit(t, s, "erase", formOf(get(s, event), "erase"))
 		require.Equal(t, "letters after a form that names them", len(s.deadIDs(t)), 0)
 	})
 
-	// withBusyLetter has two letters, one of which is in the handler. It returns a form from before that.
-	withBusyLetter := func(t *testing.T, db *testdb.DB) (s shop, earlier map[string][]string) {
+	// withBusyLetter has two letters, one of which is in the handler. It returns a form from before that, and that
+	// letter's key.
+	withBusyLetter := func(t *testing.T, db *testdb.DB) (s shop, earlier map[string][]string, links []string) {
 		s = newShop(t, db)
 		s.collide(t, "paid")
 		slow := s.collide(t, "slow")
@@ -98,14 +102,14 @@ func TestAnErasure(t *testing.T) {
 		require.OK(t, err)
 		require.Await(t, "the handler", s.started)
 
-		return s, earlier
+		return s, earlier, []string{slow.String()}
 	}
 
 	// On SQLite, a handler's transaction blocks every other write.
 	servers := []testdb.Engine{testdb.PGX, testdb.MySQL}
 
 	testdb.ForEach(t, servers, "in the console deletes no letter while another is in a handler", func(t *testing.T, db *testdb.DB) {
-		s, earlier := withBusyLetter(t, db)
+		s, earlier, links := withBusyLetter(t, db)
 
 		require.Equal(t, "the links of the earlier form", submitOutdated(t, s, "erase", earlier), links)
 		require.Equal(t, "the links of a current form", submitOutdated(t, s, "erase", formOf(get(s, event), "erase")), links)
@@ -113,7 +117,7 @@ func TestAnErasure(t *testing.T) {
 	})
 
 	testdb.ForEach(t, servers, "by Inbox.Erase deletes no letter while another is in a handler", func(t *testing.T, db *testdb.DB) {
-		s, _ := withBusyLetter(t, db)
+		s, _, _ := withBusyLetter(t, db)
 
 		_, err := s.ib.Erase(t.Context(), keyOf("e1"))
 		require.ErrorIs(t, err, inbox.ErrInFlight)
@@ -131,11 +135,10 @@ func TestAnErasure(t *testing.T) {
 			require.OK(t, err)
 
 			page := get(s, path)
-			require.Equal(t, "the form warns", strings.Contains(page, "are skipped, whatever their payload"), true)
+			require.Equal(t, "the form warns", strings.Contains(page, "id are skipped"), true)
 
 			result := get(s, submit(t, s, "erase", formOf(page, "erase")))
-			require.Equal(t, "the result", findAll(result, `role="status">([^<]+)`),
-				[]string{"1 event erased. Other consumers still hold the same id: <b>mailer."})
+			require.Equal(t, "the result", findAll(result, holders), []string{"<b>mailer"})
 		})
 	}
 
@@ -153,8 +156,7 @@ func TestAnErasure(t *testing.T) {
 		testdb.Bury(t, s.ib, "mailer", "orders", errors.New("declined"), message.NewMessage("e1", nil))
 
 		result := get(s, submit(t, s, "erase", formOf(get(s, "search?consumer=mailer"), "erase")))
-		require.Equal(t, "the result", findAll(result, `role="status">([^<]+)`),
-			[]string{"1 event erased. Other consumers still hold the same id: billing."})
+		require.Equal(t, "the result", findAll(result, holders), []string{"billing"})
 	})
 }
 
@@ -172,7 +174,7 @@ func TestAPausesFormIsRefusedAfterAnotherChange(t *testing.T) {
 
 		response := post(s, action, form)
 		require.Equal(t, "status of "+action, response.Code, http.StatusConflict)
-		require.Equal(t, "links to the consumer", strings.Count(response.Body.String(), `href="`+path), 1)
+		require.Equal(t, "links to the consumer", strings.Count(response.Body.String(), `href="`+path+`"`), 1)
 	}
 
 	for _, page := range []string{"", path} {

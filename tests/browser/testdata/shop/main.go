@@ -1,8 +1,10 @@
 // Command shop serves a console with the situation that its flag -scene names. It has the flag -listen and the first
-// line of _examples/console. A request for /publish?id=ID&payload=PAYLOAD sends a message to the consumer billing.
+// line of _examples/console. A request for /publish?id=ID&payload=PAYLOAD sends a message to the consumer billing,
+// or to that of the parameter "to". The header X-User names the console's user.
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -53,6 +55,29 @@ var scenes = map[string]func(s shop){
 		must(s.ib.Requeue(s.ctx, inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "billing", ID: "order-1"})))
 		s.deliver("billing", "order-1", "fail", inbox.StateDead)
 	},
+	// The consumer shipping retries order-1 to order-4 several times a second, for ever.
+	"retrying": func(s shop) {
+		s.add("shipping", inbox.WithMaxAttempts(1_000_000), inbox.WithBackoff(300*time.Millisecond, 300*time.Millisecond))
+
+		for i := range 4 {
+			s.deliver("shipping", fmt.Sprint("order-", i+1), "fail", inbox.StateWaiting)
+		}
+	},
+	// The consumer loyalty has two dead letters that no handler has seen: a collision of order-1, and a message without
+	// an id. billing has rejected order-2.
+	"unattempted": func(s shop) {
+		s.add("loyalty", inbox.WithCollisionDeadLetters())
+		s.collide("loyalty", "order-1")
+		check(s.broker.Publish("loyalty", message.NewMessage("", []byte("nameless"))))
+		s.deliver("billing", "order-2", "reject", inbox.StateDead)
+	},
+	// order-1 is a dead letter of billing and of loyalty, and mailer has handled it.
+	"shared": func(s shop) {
+		s.add("loyalty")
+		s.deliver("billing", "order-1", "reject", inbox.StateDead)
+		s.deliver("loyalty", "order-1", "reject", inbox.StateDead)
+		s.deliver("mailer", "order-1", "placed", inbox.StateProcessed)
+	},
 	// All 12 events become dead letters. The last event arrives after the minute for which failures are normal.
 	"failing": func(s shop) {
 		for i := range 11 {
@@ -66,9 +91,11 @@ var scenes = map[string]func(s shop){
 // shop runs the consumers billing, which stores its messages, and mailer, under the middleware alone. Each consumer has
 // a topic of its name.
 type shop struct {
-	ctx    context.Context
-	ib     *inbox.Inbox
-	broker *gochannel.GoChannel
+	ctx      context.Context
+	ib       *inbox.Inbox
+	broker   *gochannel.GoChannel
+	router   *message.Router
+	invoices message.Publisher
 }
 
 func main() {
@@ -87,20 +114,22 @@ func main() {
 	ib := must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{})))
 	check(ib.Migrate(ctx))
 
-	s := shop{ctx, ib, gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)}
+	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	s := shop{ctx, ib, broker, message.NewDefaultRouter(watermill.NopLogger{}), must(ib.Publisher("invoices", downBroker{}))}
 	s.run()
 	scenes[*scene](s)
 
 	anybody := func(*http.Request) bool { return true }
 	pages := must(console.New(ib, console.WithAuthorize(anybody), console.WithAuthorizeEdit(anybody),
-		console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody)))
+		console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody),
+		console.WithUser(func(r *http.Request) string { return r.Header.Get("X-User") })))
 	listener := must(net.Listen("tcp", *listen))
 	fmt.Printf("Open http://%s/\n", listener.Addr())
 
 	mux := http.NewServeMux()
 	mux.Handle("/", pages)
 	mux.HandleFunc("/publish", func(_ http.ResponseWriter, r *http.Request) {
-		check(s.broker.Publish("billing", message.NewMessage(r.FormValue("id"), []byte(r.FormValue("payload")))))
+		check(s.broker.Publish(cmp.Or(r.FormValue("to"), "billing"), message.NewMessage(r.FormValue("id"), []byte(r.FormValue("payload")))))
 	})
 
 	go func() { check(http.Serve(listener, mux)) }()
@@ -108,35 +137,38 @@ func main() {
 	<-ctx.Done()
 }
 
-func (s shop) run() {
-	invoices := must(s.ib.Publisher("invoices", downBroker{}))
+func (s shop) handle(msg *message.Message) error {
+	switch string(msg.Payload) {
+	case "fail", "fail again":
+		return errors.New("bank is down")
+	case "reject":
+		return inbox.Reject(msg.Context(), errors.New("card declined"))
+	case "publish":
+		return s.invoices.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+	case "slow":
+		<-s.ctx.Done()
 
-	handle := func(msg *message.Message) error {
-		switch string(msg.Payload) {
-		case "fail":
-			return errors.New("bank is down")
-		case "reject":
-			return inbox.Reject(msg.Context(), errors.New("card declined"))
-		case "publish":
-			return invoices.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
-		case "slow":
-			<-s.ctx.Done()
-
-			return nil
-		default:
-			return nil
-		}
+		return nil
+	default:
+		return nil
 	}
+}
 
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-	router.AddPlugin(s.ib.Plugin)
-	router.AddConsumerHandler("mailer", "mailer", s.broker, handle).AddMiddleware(s.ib.Middleware)
-	must(s.ib.AddConsumerHandler(router, "billing", "billing", s.broker, handle,
+func (s shop) run() {
+	s.router.AddPlugin(s.ib.Plugin)
+	s.router.AddConsumerHandler("mailer", "mailer", s.broker, s.handle).AddMiddleware(s.ib.Middleware)
+	must(s.ib.AddConsumerHandler(s.router, "billing", "billing", s.broker, s.handle,
 		inbox.WithoutOrder(), inbox.WithMaxAttempts(2), inbox.WithBackoff(time.Hour, time.Hour)))
 
-	go func() { check(router.Run(s.ctx)) }()
+	go func() { check(s.router.Run(s.ctx)) }()
 
-	<-router.Running()
+	<-s.router.Running()
+}
+
+// add runs a further consumer that stores its messages.
+func (s shop) add(consumer string, opts ...inbox.SubscriberOption) {
+	must(s.ib.AddConsumerHandler(s.router, consumer, consumer, s.broker, s.handle, append(opts, inbox.WithoutOrder())...))
+	check(s.router.RunHandlers(s.ctx))
 }
 
 // deliver publishes a message, and waits until its event has a state.

@@ -1,0 +1,155 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// decisionForm is a submitted form that decides about events.
+type decisionForm struct {
+	c       *console
+	r       *http.Request
+	done    string
+	do      decision
+	shown   stamps
+	changed int64 // the number of events that the decision has changed so far
+}
+
+func (f *decisionForm) erases() bool { return f.done == erased }
+
+// A form waits up to attemptWait for running attempts, and looks at their events every attemptPoll.
+const (
+	attemptWait = 3 * time.Second
+	attemptPoll = 50 * time.Millisecond
+)
+
+// apply works in rounds, because a failing consumer nearly always has some event in a handler. Each round reviews the
+// events that are left, and changes those that are between two attempts.
+func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
+	deadline := time.Now().Add(attemptWait)
+
+	for {
+		idle, busy, err := f.review(ctx, events)
+		if err != nil {
+			return err
+		}
+
+		missed, err := f.applyToIdle(idle)
+		if err != nil {
+			return err
+		}
+
+		isApplied := func(e inbox.Entry) bool { return hasKey(idle, e.Key) && !hasKey(missed, e.Key) }
+
+		left := slices.DeleteFunc(slices.Clone(events), isApplied)
+		if len(left) == 0 {
+			return nil
+		}
+
+		if time.Now().After(deadline) {
+			return f.refuse(errInHandler, busy)
+		}
+
+		time.Sleep(attemptPoll)
+
+		if events, err = f.c.currentEntries(ctx, keysOf(left)); err != nil {
+			return err
+		}
+	}
+}
+
+// review returns a conflict if the events, or the letters that their erasure deletes, differ from their stamps.
+// Otherwise it returns the events that can be changed now, and what a handler has. An erasure must not be left to wait
+// for a handler: it would then delete an outcome that no page has shown.
+func (f *decisionForm) review(
+	ctx context.Context, events []inbox.Entry,
+) (idle []inbox.Entry, busy []change, err error) {
+	var letters []inbox.Entry
+
+	if f.erases() {
+		if letters, err = f.c.findCollisions(ctx, f.r, events...); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	affected := slices.Concat(events, letters)
+	wasUnhandled := func(e inbox.Entry) bool { return f.shown[e.Key].phase == phaseUnhandled }
+
+	if err := f.c.addEdits(ctx, affected, wasUnhandled); err != nil {
+		return nil, nil, err
+	}
+
+	var changes []change
+
+	for _, e := range affected {
+		if f.isOutdated(e) {
+			changes = append(changes, change{e, describeChange(f.shown[e.Key].phase, e)})
+		} else if isLeased(e) {
+			busy = append(busy, change{e, "is in a handler"})
+		}
+	}
+
+	if len(changes) > 0 {
+		return nil, nil, f.refuse(errChanged, changes)
+	}
+
+	if slices.ContainsFunc(letters, isLeased) {
+		return nil, busy, nil
+	}
+
+	return slices.DeleteFunc(slices.Clone(events), isLeased), busy, nil
+}
+
+func isLeased(e inbox.Entry) bool { return e.State == inbox.StateLeased }
+
+// isOutdated reports whether an event differs from its stamp. To an erasure, even the last failed attempt is no change.
+func (f *decisionForm) isOutdated(e inbox.Entry) bool {
+	shown := f.shown[e.Key]
+	hasDied := shown.phase.isRetried() && phaseOf(e) == phaseDead
+	hasAcceptablePhase := phaseOf(e) == shown.phase || (hasDied && f.erases())
+
+	return !hasAcceptablePhase || detailsOf(e, shown.phase) != shown.details
+}
+
+// applyToIdle applies the decision, and returns the events that it has missed because a worker has just leased them.
+func (f *decisionForm) applyToIdle(idle []inbox.Entry) (missed []inbox.Entry, err error) {
+	if len(idle) == 0 {
+		return nil, nil
+	}
+
+	n, err := f.do(f.c, f.r, idle)
+	f.changed += n
+
+	switch {
+	case errors.Is(err, inbox.ErrInFlight):
+		return nil, f.refuse(errInHandler, nil)
+	case err != nil || n == int64(len(idle)):
+		return nil, err
+	}
+
+	retried := slices.DeleteFunc(slices.Clone(idle), func(e inbox.Entry) bool { return !phaseOf(e).isRetried() })
+	if len(retried) == 0 && f.changed == 0 { // the events have changed after the review
+		return nil, f.refuse(errChanged, nil)
+	}
+
+	missed, err = f.c.currentEntries(f.r.Context(), keysOf(retried))
+	isChanged := func(e inbox.Entry) bool { return n > 0 && cmp.Or(e.Resolution, e.Erasure) != nil }
+
+	return slices.DeleteFunc(missed, isChanged), err
+}
+
+// refuse returns a conflict, which admits what earlier rounds have changed.
+func (f *decisionForm) refuse(p problem, changes []change) conflict {
+	if f.changed > 0 {
+		p.Text = fmt.Sprintf("Only %s could be %s. Review the others before you try again.", events(f.changed), f.done)
+	}
+
+	return conflict{problem: p, Changes: changes[:min(len(changes), maxListed)]}
+}

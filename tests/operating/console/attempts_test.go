@@ -1,0 +1,118 @@
+package console_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+var errBank = errors.New("the bank is down")
+
+// consume runs the consumer billing, and delivers the events e0, e1 and so on.
+func consume(t *testing.T, db *testdb.DB, events int, handle message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) site {
+	t.Helper()
+
+	ib, router, orders := db.New(t), running.NewRouter(t), running.NewBroker()
+
+	pages, err := console.New(ib, console.WithAuthorize(anybody), console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody))
+	require.OK(t, err)
+
+	_, err = ib.AddConsumerHandler(router, "billing", "orders", orders, handle, append(opts, inbox.WithoutOrder())...)
+	require.OK(t, err)
+	running.Run(t, router)
+
+	for i := range events {
+		orders.Deliver(t, message.NewMessage(fmt.Sprint("e", i), nil))
+	}
+
+	return site{pages, ib}
+}
+
+func TestAFormOfAFailingConsumer(t *testing.T) {
+	t.Parallel()
+
+	// On SQLite, a handler's transaction blocks every other write.
+	servers := []testdb.Engine{testdb.PGX, testdb.MySQL}
+
+	for action, done := range map[string]string{"cancel": "cancelled", "erase": "erased"} {
+		testdb.ForEach(t, servers, action+" reaches every event, although some are always in the handler", func(t *testing.T, db *testdb.DB) {
+			s := consume(t, db, 8, func(*message.Message) error {
+				time.Sleep(30 * time.Millisecond) // a slow call
+
+				return errBank
+			}, inbox.WithMaxAttempts(1_000_000), inbox.WithBackoff(200*time.Millisecond, 200*time.Millisecond))
+
+			var page string
+
+			require.Eventually(t, "all events are listed", func() bool {
+				page = get(s, "search?error=bank")
+
+				return strings.Contains(page, "8 matches")
+			})
+			require.Eventually(t, "an event is in the handler", func() bool {
+				return len(testdb.Entries(t, s.ib, inbox.Filter{State: inbox.StateLeased})) > 0
+			})
+
+			require.Equal(t, "the result", findAll(submit(t, s, action, formOf(page, action)), done+`=(\d+)`), []string{"8"})
+			require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
+		})
+	}
+
+	testdb.ForEach(t, servers, "admits what it has cancelled beside a handler that does not return", func(t *testing.T, db *testdb.DB) {
+		var hasFailed atomic.Bool
+
+		started := make(chan struct{}, 1)
+
+		s := consume(t, db, 2, func(msg *message.Message) error {
+			if msg.UUID == "e1" && hasFailed.Swap(true) {
+				started <- struct{}{}
+				<-t.Context().Done()
+			}
+
+			return errBank
+		}, inbox.WithBackoff(time.Hour, time.Hour))
+
+		require.Eventually(t, "e1 waits", func() bool { return strings.Contains(get(s, "event?id=e1"), "Retry now") })
+		submit(t, s, "requeue", formOf(get(s, "event?id=e1"), "requeue"))
+		require.Await(t, "the handler", started)
+		require.Eventually(t, "e0 waits", func() bool { return strings.Contains(get(s, "event?id=e0"), "Retry now") })
+
+		answer := post(s, "cancel", formOf(get(s, "search?state=unprocessed"), "cancel"))
+		require.Equal(t, "status", answer.Code, http.StatusConflict)
+		require.Equal(t, "cancelled", findAll(answer.Body.String(), `Only (.+) could be cancelled`), []string{"1 event"})
+		require.Equal(t, "left", findAll(answer.Body.String(), `>(\w+)</a> of billing is in a handler`), []string{"e1"})
+	})
+
+	for outcome, last := range map[string]error{"was handled": nil, "has become a dead letter": errBank} {
+		testdb.ForEachDialect(t, "after its event "+outcome, func(t *testing.T, db *testdb.DB) {
+			outcomes := make(chan error, 2)
+			outcomes <- errBank
+			outcomes <- last
+
+			s := consume(t, db, 1, func(*message.Message) error { return <-outcomes },
+				inbox.WithMaxAttempts(2), inbox.WithBackoff(time.Hour, time.Hour))
+
+			require.Eventually(t, "e0 waits", func() bool { return strings.Contains(get(s, "event?id=e0"), "Retry now") })
+			page := get(s, "event?id=e0")
+
+			submit(t, s, "requeue", formOf(page, "requeue"))
+			require.Eventually(t, "the second attempt has ended", func() bool { return !strings.Contains(get(s, "event?id=e0"), "Next attempt") })
+
+			refusal := post(s, "cancel", formOf(page, "cancel")).Body.String()
+			require.Equal(t, "the change", findAll(refusal, `>e0</a> of billing (.+)\.`), []string{outcome})
+			require.Equal(t, "the erasure is accepted", post(s, "erase", formOf(page, "erase")).Code == http.StatusSeeOther, last != nil)
+		})
+	}
+}
