@@ -9,7 +9,7 @@ NATS_VERSION          = 2.15.4
 LINT    = bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 SERVERS = bin/servers
 REPORT  = bin/report
-# The modules of the repository, by folder. tests/stacks has outdated drivers on purpose, and `.ci/run drivers` tests and lints it.
+# The modules of the repository, by folder. tests/stacks has outdated drivers on purpose, and `.ci/run drivers:stacks` tests and lints it.
 MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*' ':!tests/stacks')))
 # Those whose tests need nothing installed, and those whose tests need the servers.
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats cmd/inbox \
@@ -34,7 +34,7 @@ COUNT ?= 1
 RUN   ?= .
 
 # The linter and `make test` use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
-# everything once. .ci/standalone and `.ci/run install` use the versions in each module's own go.mod, as users get them.
+# everything once. .ci/standalone and `.ci/run packaging:install` use the versions in each module's own go.mod, as users get them.
 WORKSPACE = $(or $(WORKSPACE_FILE),$(CURDIR)/go.work)
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing

@@ -10,7 +10,7 @@ test_released: $(SERVERS) $(REPORT) ## Run today's SUITES (default ./tests/ordin
 		env $(SETTINGS) GOWORK="$$PWD/go.work" "$(CURDIR)/$(REPORT)" -- $(GO_TEST) -json $(or $(SUITES),./tests/ordinary)
 
 # Without optimisation, which would only take longer. The command's main package only adds three cloud SDKs to cli, and these take
-# minutes to compile, so `.ci/run releases` covers it.
+# minutes to compile, so `.ci/run packaging:releases` covers it.
 COMMAND = ./cmd/inbox/cli
 .PHONY: platforms
 platforms: ## Compile the published modules for Windows and macOS

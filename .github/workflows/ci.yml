@@ -30,7 +30,7 @@ jobs:
         stage: ${{ fromJSON(needs.stages.outputs.names) }}
     runs-on: ubuntu-24.04
     # These stages unpack servers of newer Debian releases, from the mirror in the machine's apt settings.
-    container: ${{ contains(fromJSON('["newest-databases", "newest-rabbitmq", "mysql"]'), matrix.stage) && 'buildpack-deps:bookworm' || '' }}
+    container: ${{ contains(fromJSON('["databases:19", "databases:11.8", "databases:9.7", "newest:rabbitmq"]'), matrix.stage) && 'buildpack-deps:bookworm' || '' }}
     timeout-minutes: 60
     steps:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # in a container, another user owns the checkout

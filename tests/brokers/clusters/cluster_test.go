@@ -1,7 +1,7 @@
 //go:build linux && clusters
 
 // Package clusters_test runs the presets on three-node clusters on loopback, while nodes are killed and frozen. Run it
-// with .ci/run all-clusters.
+// with .ci/run clusters.
 //
 // Each broker has one test function, named Test<Broker>Cluster, with a subtest for each fault. No test is parallel, so
 // one cluster runs at a time.

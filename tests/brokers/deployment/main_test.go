@@ -2,7 +2,7 @@
 // instance of the consumer are separate processes, and their source is the same for all brokers.
 //
 // Each trial checks that every event takes effect once and in the order of its key, that no key stalls, how often the broker
-// delivers each event, and what the instances log. make test_full runs each scenario once on each broker. .ci/run deployment
+// delivers each event, and what the instances log. make test_full runs each scenario once on each broker. .ci/run scenarios:deployment
 // runs the long form, which adds an upgrade from the last release and a rollback, and prints the measurements.
 package deployment
 

@@ -65,7 +65,7 @@ type pubSub struct {
 	grouped  tests.ConsumerGroupPubSubConstructor // nil if the broker has no groups
 }
 
-// The other tests run the suite for each broker and for each mode. With .ci/run exhaustive, this runs it for the rest of their
+// The other tests run the suite for each broker and for each mode. With .ci/run scenarios:exhaustive, this runs it for the rest of their
 // combinations.
 func TestOtherCombinations(t *testing.T) {
 	t.Parallel()

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 const day = 24 * time.Hour
 
 // forOneDriver runs fn on a new database. Both PostgreSQL drivers send the same SQL, so some tests use lib/pq and some pgx.
-// With .ci/run exhaustive each uses both.
+// With .ci/run scenarios:exhaustive each uses both.
 func forOneDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
 	t.Helper()
 

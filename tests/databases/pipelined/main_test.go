@@ -1,4 +1,4 @@
-// Package pipelined_test tests what is particular to pgxinbox.Pipelined. `.ci/run pipelined` runs the other suites on it.
+// Package pipelined_test tests what is particular to pgxinbox.Pipelined. `.ci/run drivers:pipelined` runs the other suites on it.
 package pipelined_test
 
 import (

@@ -19,7 +19,7 @@ func Slow(t testing.TB) bool {
 	return !testing.Short()
 }
 
-// All reports whether to test every combination, which takes hours: see .ci/run exhaustive. Otherwise tests choose some of
+// All reports whether to test every combination, which takes hours: see .ci/run scenarios:exhaustive. Otherwise tests choose some of
 // them, always the same, so that each part of a combination is tested at least once.
 func All() bool { return os.Getenv("INBOX_TEST_ALL") != "" }
 

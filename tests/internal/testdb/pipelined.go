@@ -11,7 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
-// With INBOX_TEST_PIPELINED, the connector takes the place of pgx in every suite. See .ci/run pipelined.
+// With INBOX_TEST_PIPELINED, the connector takes the place of pgx in every suite. See .ci/run drivers:pipelined.
 func init() {
 	sql.Register(Pipelined.Driver, pipelinedDriver{})
 

@@ -22,7 +22,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// unlessBatching leaves a test out of `.ci/run batching`. Its handlers wait for each other, which WithBatching forbids.
+// unlessBatching leaves a test out of `.ci/run scenarios:batching`. Its handlers wait for each other, which WithBatching forbids.
 func unlessBatching(engines []testdb.Engine) []testdb.Engine {
 	if running.Batching() != nil {
 		return nil

@@ -15,7 +15,7 @@ import (
 )
 
 // With very many stored messages, a worker needs no more memory than with few, and reads a bounded number of rows for each.
-// This is true even while an open transaction prevents PostgreSQL from removing completed messages. .ci/run exhaustive stores a million.
+// This is true even while an open transaction prevents PostgreSQL from removing completed messages. .ci/run scenarios:exhaustive stores a million.
 //
 // Report: https://github.com/spring-projects/spring-modulith/issues/1148, where reading the whole backlog at startup
 // exhausts the memory.
