@@ -22,7 +22,7 @@ func TestWithoutItsSourcesAProgramNamesACallInEachFile(t *testing.T) {
 
 //line /missing/ent/create.go:10
 func deployedCreate(s *fixture.Service) error {
-	_, err := s.Inbox.DB().Exec(s.InsertEffect(), "e1")
+	_, err := s.Inbox.DB().ExecContext(context.Background(), s.InsertEffect(), "e1")
 
 	return err
 }
