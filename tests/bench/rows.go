@@ -174,15 +174,18 @@ func (b bench) ratioOf(ctx context.Context, plain, other func(string) error) (re
 	var ratios []float64
 
 	for range b.rounds {
-		var before, after costs
+		var turns []float64
 
 		for end := time.Now().Add(b.duration); time.Now().Before(end); {
+			var before, after costs
 			if err := firstOf(before.addTurn(ctx, plain), after.addTurn(ctx, other)); err != nil {
 				return results.Spread{}, err
 			}
+
+			turns = append(turns, after.used.Seconds()/before.used.Seconds())
 		}
 
-		ratios = append(ratios, after.used.Seconds()/before.used.Seconds())
+		ratios = append(ratios, results.SpreadOf(turns).Median) // ignores the turns that another process has interrupted
 	}
 
 	return results.SpreadOf(ratios), nil
