@@ -200,7 +200,7 @@ func errorHook(hook func(context.Context, Event, error)) report.ErrorHook {
 }
 
 // reportSteps passes measured steps on to the hook.
-func (ib *Inbox) reportSteps(steps ...process.Step) {
+func (ib *Inbox) reportSteps(steps ...process.Measurement) {
 	for _, s := range steps {
 		step := Step{
 			Name:     StepName(s.Name),

@@ -28,48 +28,48 @@ func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
 	return OrderingKey(binary.BigEndian.Uint64(hash[:])>>1) | 1
 }
 
-// An ordering key is held while it has a stored message that is not a dead letter, or has a dead letter that blocks it.
-// A message that comes straight from the broker may be handled only while its ordering key is not held. Otherwise it is
-// stored behind the earlier messages.
+// An ordering key is occupied while it has a stored message that is not a dead letter, or has a dead letter that blocks
+// it. A message that comes straight from the broker may be handled only while its ordering key is not occupied.
+// Otherwise it is stored behind the earlier messages.
 //
-// The test for a held key needs no lock. It only has to begin after the previous message of the key was committed or
-// stored, because a stored message leaves the table only after its effects are committed. If the key is released just
-// after the test, the message is stored needlessly, and the queue makes it due at once.
+// The test for an occupied key needs no lock. It only has to begin after the previous message of the key was committed
+// or stored, because a stored message leaves the table only after its effects are committed. If the key is released
+// just after the test, the message is stored needlessly, and the queue makes it due at once.
 
-// HeldKeys is a set of ordering keys that are held.
-type HeldKeys map[OrderingKey]bool
+// OccupiedKeys is a set of ordering keys that are occupied.
+type OccupiedKeys map[OrderingKey]bool
 
-// HeldKeyStatements find out whether ordering keys are held.
-type HeldKeyStatements interface {
-	// HeldQuery returns a query for the held keys among order. The query has no arguments, so that it takes one round
-	// trip. If shardKey is set, it routes the query, and order has a single key.
-	HeldQuery(order []OrderingKey, shardKey ShardKey) (string, error)
+// OccupiedKeyStatements find out whether ordering keys are occupied.
+type OccupiedKeyStatements interface {
+	// OccupiedQuery returns a query for the occupied keys among order. The query has no arguments, so that it takes one
+	// round trip. If shardKey is set, it routes the query, and order has a single key.
+	OccupiedQuery(order []OrderingKey, shardKey ShardKey) (string, error)
 }
 
-// LockingClaimer is implemented by engines whose ordinary claim cannot test [Event].UnlessHeld, because the test would
-// lock the rows that it reads.
+// LockingClaimer is implemented by engines whose ordinary claim cannot test [Event].UnlessOccupied, because the test
+// would lock the rows that it reads.
 type LockingClaimer interface {
-	// ClaimUnlessHeld returns a statement that claims an event and tests its ordering key, or "" if the server has no
-	// such statement. The statement works only for a transaction's first and only event.
-	ClaimUnlessHeld(conn Connection) string
+	// ClaimUnlessOccupied returns a statement that claims an event and tests its ordering key, or "" if the server has
+	// no such statement. The statement works only for a transaction's first and only event.
+	ClaimUnlessOccupied(conn Connection) string
 }
 
 // PrepareClaim is called before a transaction that claims events with the ordering keys in order. It decides who tests
-// whether these keys are held:
+// whether these keys are occupied:
 //
-//   - If the claim's statement can test them, inClaim is true, and the caller sets [Event].UnlessHeld.
-//   - Otherwise PrepareClaim tests them now, and returns the held keys.
+//   - If the claim's statement can test them, inClaim is true, and the caller sets [Event].UnlessOccupied.
+//   - Otherwise PrepareClaim tests them now, and returns the occupied keys.
 //
 // alone says that the claim has one event and is the transaction's first statement, which a [LockingClaimer] requires.
 func (db *DB) PrepareClaim(
 	ctx context.Context, order []OrderingKey, shardKey ShardKey, alone bool,
-) (held HeldKeys, inClaim bool, err error) {
+) (occupied OccupiedKeys, inClaim bool, err error) {
 	engine, needsOtherStatement := db.Engine.(LockingClaimer)
 	if !needsOtherStatement {
 		return nil, true, nil
 	}
 
-	statement := engine.ClaimUnlessHeld(db.connectionOf(nil)) // needs only the description of the server
+	statement := engine.ClaimUnlessOccupied(db.connectionOf(nil)) // needs only the description of the server
 	serverHasStatement := statement != ""
 	if serverHasStatement && alone && shardKey == nil {
 		db.prepareAlso(ctx, statement)
@@ -77,46 +77,46 @@ func (db *DB) PrepareClaim(
 		return nil, true, nil
 	}
 
-	held, err = db.FindHeld(ctx, order, shardKey)
+	occupied, err = db.FindOccupied(ctx, order, shardKey)
 
-	return held, false, err
+	return occupied, false, err
 }
 
-// FindHeld returns the held keys among order. It runs outside a transaction, which saves round trips.
-func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardKey) (HeldKeys, error) {
-	var held []OrderingKey
+// FindOccupied returns the occupied keys among order. It runs outside a transaction, which saves round trips.
+func (db *DB) FindOccupied(ctx context.Context, order []OrderingKey, shardKey ShardKey) (OccupiedKeys, error) {
+	var occupied []OrderingKey
 
-	query, err := db.Ledger.HeldQuery(order, shardKey)
+	query, err := db.Ledger.OccupiedQuery(order, shardKey)
 	if err == nil {
-		err = db.Pool.SelectContext(ctx, &held, db.fill(query))
+		err = db.Pool.SelectContext(ctx, &occupied, db.fill(query))
 	}
 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoTransaction, db.explain(err))
 	}
 
-	return setOf(held), nil
+	return setOf(occupied), nil
 }
 
-// FindHeld returns the held keys among order, as the transaction sees them.
-func (tx *Tx) FindHeld(ctx context.Context, order []OrderingKey) (HeldKeys, error) {
-	query, err := tx.db.Ledger.HeldQuery(order, nil)
+// FindOccupied returns the occupied keys among order, as the transaction sees them.
+func (tx *Tx) FindOccupied(ctx context.Context, order []OrderingKey) (OccupiedKeys, error) {
+	query, err := tx.db.Ledger.OccupiedQuery(order, nil)
 	if err != nil {
 		return nil, err
 	}
 
-	held, err := Rows(ctx, tx, ScanValue[OrderingKey], query)
+	occupied, err := Rows(ctx, tx, ScanValue[OrderingKey], query)
 
-	return setOf(held), err
+	return setOf(occupied), err
 }
 
-func setOf(keys []OrderingKey) HeldKeys {
-	held := make(HeldKeys)
+func setOf(keys []OrderingKey) OccupiedKeys {
+	occupied := make(OccupiedKeys)
 	for _, key := range keys {
-		held[key] = true
+		occupied[key] = true
 	}
 
-	return held
+	return occupied
 }
 
 // JoinOrderingKeys returns the keys as comma-separated SQL literals.

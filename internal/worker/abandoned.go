@@ -29,16 +29,16 @@ func (s *subscription) keepsStoredOrder() bool {
 func (s *subscription) awaitInherited(shard *store.DB) (expired []store.Token) {
 	inherited, now, err := s.readLeases(shard, 0)
 
-	for err == nil && slices.ContainsFunc(inherited, func(h queue.Held) bool { return h.Ends > now }) {
+	for err == nil && slices.ContainsFunc(inherited, func(h queue.LeaseRow) bool { return h.Ends > now }) {
 		timing.Sleep(s.life.receiving, s.host.DB.Timing.Poll/4)
 
 		// Starting at the earliest end skips the backlog, which is due before that.
-		earliest := slices.MinFunc(inherited, func(a, b queue.Held) int { return cmp.Compare(a.Ends, b.Ends) }).Ends
+		earliest := slices.MinFunc(inherited, func(a, b queue.LeaseRow) int { return cmp.Compare(a.Ends, b.Ends) }).Ends
 
-		var held []queue.Held
+		var leases []queue.LeaseRow
 
-		held, now, err = s.readLeases(shard, earliest)
-		inherited = slices.DeleteFunc(inherited, func(h queue.Held) bool { return !slices.Contains(held, h) })
+		leases, now, err = s.readLeases(shard, earliest)
+		inherited = slices.DeleteFunc(inherited, func(h queue.LeaseRow) bool { return !slices.Contains(leases, h) })
 	}
 
 	if err != nil {
@@ -56,18 +56,18 @@ func (s *subscription) awaitInherited(shard *store.DB) (expired []store.Token) {
 	return expired
 }
 
-func (s *subscription) readLeases(shard *store.DB, from store.Time) (held []queue.Held, now store.Time, err error) {
+func (s *subscription) readLeases(shard *store.DB, from store.Time) (leases []queue.LeaseRow, now store.Time, err error) {
 	err = onShard(s.life.receiving, s.life.receiving, shard, nil, func(ctx context.Context, _ *store.DB) error {
 		return shard.Write(ctx, func(tx *store.Tx) (err error) {
 			if now, err = shard.Upkeep.Clock(ctx, tx); err == nil {
-				held, err = queue.For(shard).Leases(ctx, tx, s.queue, from)
+				leases, err = queue.For(shard).Leases(ctx, tx, s.queue, from)
 			}
 
 			return err
 		})
 	})
 
-	return held, now, err
+	return leases, now, err
 }
 
 // fetchAbandonedFirst is the queue's Fetch. Its own leases count as abandoned until the caller knows that tx has been

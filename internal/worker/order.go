@@ -20,13 +20,13 @@ import (
 //  1. A message has its turn when the previous message of its key has been acked, and so is committed or stored.
 //     The subscribers of brokers/ give each message a ticket (see package ordering). A ticket may replace this rule,
 //     because it makes the message wait for its predecessor inside the inbox.
-//  2. In its turn, a message is stored if its key is held, which means that earlier messages of the key are in the
-//     table (see [store.HeldKeys]). The queue then keeps its order. Otherwise the message is handled.
+//  2. In its turn, a message is stored if its key is occupied, which means that earlier messages of the key are in the
+//     table (see [store.OccupiedKeys]). The queue then keeps its order. Otherwise the message is handled.
 //
 // takeInTurn gets each arriving message. It dispatches the message at once if it can. Otherwise takeAfter waits for the
-// message's turn on another goroutine. Normally the event's claim notices a held key, and storeHeld then stores the
-// message. If the claim would come too late, a query tests the key before the dispatch. A redelivered message is stored
-// before its attempt, which also tests the key. See needsLookup.
+// message's turn on another goroutine. Normally the event's claim notices an occupied key, and storeBehind then stores
+// the message. If the claim would come too late, a query tests the key before the dispatch. A redelivered message is
+// stored before its attempt, which also tests the key. See needsLookup.
 //
 // For example, A and B have the same key. A is dispatched, and B waits. A fails, and is stored and acked. Now B has its
 // turn, but A holds the key, so B is stored behind A.
@@ -86,8 +86,8 @@ func (s *subscription) takeAfter(previous turn, ticket *ordering.Ticket, a queue
 		return
 	}
 
-	held := s.needsLookup(a) && s.mayBeHeld(a)
-	if !held && s.dispatchUnstored(a) {
+	occupied := s.needsLookup(a) && s.mayBeOccupied(a)
+	if !occupied && s.dispatchUnstored(a) {
 		return
 	}
 
@@ -103,7 +103,7 @@ func nackInOrder(arrived *message.Message) {
 	}
 }
 
-// needsLookup reports whether the database has to be asked if the message's key is held, before the message is
+// needsLookup reports whether the database has to be asked if the message's key is occupied, before the message is
 // dispatched. Two kinds of messages need no such query:
 //
 //   - A message whose event is claimed before the handler is called, as the middleware does. The claim tests the key.
@@ -115,15 +115,15 @@ func (s *subscription) needsLookup(a queue.Arrival) bool {
 	return !claimsBeforeHandler && !isRedelivered(a.Message)
 }
 
-// mayBeHeld asks the database whether an ordering key is held. After an error it returns true, because storing the
-// message always keeps the order, and waits out an outage.
-func (s *subscription) mayBeHeld(a queue.Arrival) bool {
+// mayBeOccupied asks the database whether an ordering key is occupied. After an error it returns true, because storing
+// the message always keeps the order, and waits out an outage.
+func (s *subscription) mayBeOccupied(a queue.Arrival) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.Statement)
 	defer cancel()
 
-	held, err := s.host.DB.FindHeld(ctx, []store.OrderingKey{a.OrderingKey}, a.ShardKey)
+	occupied, err := s.host.DB.FindOccupied(ctx, []store.OrderingKey{a.OrderingKey}, a.ShardKey)
 
-	return err != nil || held[a.OrderingKey]
+	return err != nil || occupied[a.OrderingKey]
 }
 
 // storeAlone stores a message that has its turn, and answers the broker.
@@ -149,9 +149,9 @@ func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 	return err
 }
 
-// storeHeld stores a message whose claim found its ordering key held. The message with the next ticket waits for the
-// outcome.
-func (s *subscription) storeHeld(d *delivery) {
+// storeBehind stores a message whose claim found its ordering key occupied. The message with the next ticket waits for
+// the outcome.
+func (s *subscription) storeBehind(d *delivery) {
 	ticket := ticketOf(d.arrived)
 
 	hasTurn := ticket.AwaitTurn()
@@ -164,8 +164,8 @@ func (s *subscription) storeHeld(d *delivery) {
 }
 
 // completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for
-// the database: otherwise the next message could find the key held by a finished message, and a busy key might never be
-// handled directly again. It also waits for a large message, so that the broker's prefetch bounds the memory.
+// the database: otherwise the next message could find the key occupied by a finished message, and a busy key might
+// never be handled directly again. It also waits for a large message, so that the broker's prefetch bounds the memory.
 func (s *subscription) completeInTurn(c completion) {
 	s.complete(c)
 

@@ -238,7 +238,7 @@ func (s *subscription) publishPoisonCopy(c queuedCopy, encoded []byte) {
 
 	outputs, err := wire.DecodeOutputs(encoded)
 	if err == nil {
-		_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.event, Outputs: outputs})
+		_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Occasion{Event: c.event, Outputs: outputs})
 	}
 
 	if err != nil && !s.life.isEnding() {

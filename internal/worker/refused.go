@@ -26,7 +26,7 @@ func (w *Workers) KeepRefused(r process.Refused) {
 		return
 	}
 
-	waiting := process.PatienceOf(r.Context)
+	waiting := process.WaitingContextOf(r.Context)
 	if err := w.letterWriters.Acquire(waiting, 1); err == nil { // in a shutdown, the letter cannot wait for its turn
 		defer w.letterWriters.Release(1)
 	}

@@ -22,7 +22,7 @@ func (s *subscription) republish(d *delivery) {
 		var err error
 		outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event)
 		if err == nil && len(outputs.Kept) > 0 {
-			kept := relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true}
+			kept := relay.Occasion{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true}
 			_, err = s.host.Processor.Relay.Publish(d.ctx, kept)
 		}
 

@@ -86,7 +86,7 @@ func (d *delivery) Reserve() (duplicate bool, err error) {
 	return duplicate, err
 }
 
-// SkipDuplicate finishes a delivery for which Reserve has found the event on record, or its ordering key held.
+// SkipDuplicate finishes a delivery for which Reserve has found the event on record, or its ordering key occupied.
 func (d *delivery) SkipDuplicate() {
 	d.Skip()
 
@@ -98,19 +98,19 @@ func (d *delivery) SkipDuplicate() {
 // storeLeased stores the broker's message as leased for its first attempt, and gives that lease to the delivery. It
 // does not wait for the database any longer than until.
 //
-// If the message's ordering key is held (see [store.HeldKeys]), the message is stored without a lease. If rejected is
-// set, such a message becomes a dead letter in its turn, without another attempt.
+// If the message's ordering key is occupied (see [store.OccupiedKeys]), the message is stored without a lease. If
+// rejected is set, such a message becomes a dead letter in its turn, without another attempt.
 func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error) (queue.Result, error) {
 	if err := s.sizeLimit.check(d.arrived); err != nil {
 		return 0, err
 	}
 
-	patience := d.arrived.Context()
+	parent := d.arrived.Context()
 	if s.forgets() { // no redelivery would follow
-		patience = context.WithoutCancel(patience)
+		parent = context.WithoutCancel(parent)
 	}
 
-	waiting, cancel := context.WithDeadline(patience, until)
+	waiting, cancel := context.WithDeadline(parent, until)
 	defer cancel()
 
 	stop := context.AfterFunc(s.life.receiving, cancel)

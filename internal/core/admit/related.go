@@ -33,10 +33,10 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 		return nil, err
 	}
 
-	// An ordering key is held if a stored message of that key must be handled first. The subscriber then stores the
+	// An ordering key is occupied if a stored message of that key must be handled first. The subscriber then stores the
 	// whole message behind it, so no part of the message may run now. c.Whole is nil unless the message is a part.
 	whole := cmp.Or(c.Whole, c.Attempt)
-	if whole.State().Held {
+	if whole.State().Occupied {
 		return nil, nil
 	}
 
@@ -149,7 +149,7 @@ func newAttemptForForeignEvent(setup attempt.Setup, dispatched *attempt.Attempt)
 // whole message, the part must not overtake the stored messages of the ordering key.
 func newAttemptForPart(setup attempt.Setup, whole *attempt.Attempt) *attempt.Attempt {
 	setup.Whole = whole
-	claim := attempt.Claim{UnlessHeld: whole.State().Claim.UnlessHeld}
+	claim := attempt.Claim{UnlessOccupied: whole.State().Claim.UnlessOccupied}
 
 	return attempt.New(setup, attempt.State{Claim: claim})
 }

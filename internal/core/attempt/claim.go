@@ -5,9 +5,9 @@ import "github.com/watermill-inbox/inbox/internal/store"
 // Claim says how a transaction claims the event.
 type Claim struct {
 	Kind Kind
-	// UnlessHeld is the ordering key of an unstored message, or 0. The message must not overtake the stored messages of
-	// this key.
-	UnlessHeld store.OrderingKey
+	// UnlessOccupied is the ordering key of an unstored message, or 0. The message must not overtake the stored
+	// messages of this key.
+	UnlessOccupied store.OrderingKey
 
 	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil.
 	// That inbox may use the same tables.

@@ -9,7 +9,7 @@ import (
 // Result says what has become of an event in one call of the middleware or of InTx.
 type Result struct {
 	Outcome  Outcome
-	Err      error  // set if the outcome is Failed, Ignored or Held
+	Err      error  // set if the outcome is Failed, Ignored or Occupied
 	Member   Member // the event's part of the transaction; set if the outcome is Committed
 	Collides bool   // the outcome is Duplicate or Stored, and the recorded event has another payload
 
@@ -34,7 +34,7 @@ const (
 	Committed // the handler has succeeded, and its transaction is committed
 	Duplicate // the event was already processed
 	Stored    // the event's message is in the queue, which will dispatch it
-	Held      // a stored message holds the ordering key, so the subscriber must store this message too
+	Occupied  // a stored message occupies the ordering key, so the subscriber must store this message too
 	Ignored   // the handler has returned ErrSkip, and nothing is recorded
 	Refused   // the previous message of the ordering key has failed or has taken too long
 	Failed    // the handler or the database has failed

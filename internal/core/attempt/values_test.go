@@ -7,7 +7,7 @@ import (
 
 type deliveryKey struct{}
 
-// countingContext counts the lookups that reach it. Like poison.Delivery, it is its own value.
+// countingContext counts the lookups that reach it. Like poison.Watched, it is its own value.
 type countingContext struct {
 	context.Context
 

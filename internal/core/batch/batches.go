@@ -103,7 +103,7 @@ func (b *Batches) Run(c *process.Call) (result attempt.Result) {
 	used := b.meterAlone(c)
 	c.Collector = b
 
-	err := b.p.DB.Outages.For(c.Event.ShardKey).Hold(c.Patience, func() (err error) {
+	err := b.p.DB.Outages.For(c.Event.ShardKey).Hold(c.Waiting, func() (err error) {
 		result, err = b.process(c, used)
 
 		return err

@@ -15,9 +15,9 @@ import (
 // A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an
 // event that needs more than that unclaimed, and the event then runs alone.
 
-// findHolds finds out which of the members' ordering keys are held, which means that a stored message of the key must
-// be handled first. It is called before the transaction begins.
-func (r *batch) findHolds(ctx context.Context) (err error) {
+// findOccupancy finds out which of the members' ordering keys are occupied, which means that a stored message of the
+// key must be handled first. It is called before the transaction begins.
+func (r *batch) findOccupancy(ctx context.Context) (err error) {
 	var keys []store.OrderingKey
 
 	for _, m := range r.Members {
@@ -31,13 +31,13 @@ func (r *batch) findHolds(ctx context.Context) (err error) {
 
 		var noShardKey store.ShardKey
 
-		r.holds, err = claims.FindHolds(ctx, r.batches.p.DB, keys, noShardKey, alone)
+		r.occupancy, err = claims.FindOccupancy(ctx, r.batches.p.DB, keys, noShardKey, alone)
 	}
 
 	return err
 }
 
-// claim sets the outcome of each member to Claimed, Duplicate or Held, or leaves it Unclaimed.
+// claim sets the outcome of each member to Claimed, Duplicate or Occupied, or leaves it Unclaimed.
 func (r *batch) claim(ctx context.Context) error {
 	byKey := slices.Clone(r.Members) // every batch claims in this order, so batches cannot deadlock here
 	slices.SortFunc(byKey, func(a, b *process.Member) int { return a.Call.Event.Key.Compare(b.Call.Event.Key) })
@@ -73,7 +73,7 @@ func (r *batch) claim(ctx context.Context) error {
 		}
 	}
 
-	markHeld(byKey)
+	markOccupied(byKey)
 
 	return nil
 }
@@ -90,7 +90,7 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 	for _, m := range members {
 		if leased, ok := m.Call.Claimer.(claims.Leased); ok {
 			tokens = append(tokens, leased.Token)
-		} else if event, ok := r.holds.Claimable(m.Call.Event, orderingKeyOf(m)); ok {
+		} else if event, ok := r.occupancy.Claimable(m.Call.Event, orderingKeyOf(m)); ok {
 			events = append(events, event)
 		}
 	}
@@ -111,10 +111,10 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 	return inserted, err
 }
 
-// markHeld decides about the members with an ordering key that are neither claimed nor duplicates. It marks them as
-// held, so that the subscriber stores them and the batch can continue. If the batch has claimed another event of the
-// same key, the key cannot be held, and the member stays unclaimed.
-func markHeld(members []*process.Member) {
+// markOccupied decides about the members with an ordering key that are neither claimed nor duplicates. It marks them as
+// occupied, so that the subscriber stores them and the batch can continue. If the batch has claimed another event of
+// the same key, the key cannot be occupied, and the member stays unclaimed.
+func markOccupied(members []*process.Member) {
 	for _, m := range members {
 		key := orderingKeyOf(m)
 		if m.Outcome != attempt.Unclaimed || key == 0 {
@@ -125,14 +125,14 @@ func markHeld(members []*process.Member) {
 			return other.Outcome == attempt.Claimed && orderingKeyOf(other) == key
 		})
 		if !isFree {
-			m.Outcome = attempt.Held
+			m.Outcome = attempt.Occupied
 		}
 	}
 }
 
-// orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
+// orderingKeyOf returns the key that must not be occupied when a member is claimed, or 0.
 func orderingKeyOf(m *process.Member) store.OrderingKey {
-	if claimer, ok := m.Call.Claimer.(*claims.UnlessHeld); ok {
+	if claimer, ok := m.Call.Claimer.(*claims.UnlessOccupied); ok {
 		return claimer.Key
 	}
 

@@ -1,5 +1,5 @@
 // Package claims has the ways to claim an event that only optional features need: under the lease of a stored message,
-// unless an ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses
+// unless an ordering key is occupied, and under a former identity. Each is a [process.Claimer]. A plain message uses
 // [process.Insert] instead.
 //
 // On MySQL, no handler may run in a transaction that has read the table of steps, in which inbox.Once saves its
@@ -18,8 +18,8 @@ func For(a *attempt.Attempt, claim attempt.Claim) process.Claimer {
 	switch {
 	case claim.IsLeased(): // storing the message has claimed its former identity
 		return Leased{Token: claim.Token, Ordered: claim.Ordered}
-	case claim.UnlessHeld != 0:
-		current = &UnlessHeld{Key: claim.UnlessHeld, attempt: a}
+	case claim.UnlessOccupied != 0:
+		current = &UnlessOccupied{Key: claim.UnlessOccupied, attempt: a}
 	case claim.ForeignLease != nil:
 		current = foreignLease{token: *claim.ForeignLease}
 	}

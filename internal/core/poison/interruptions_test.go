@@ -64,7 +64,7 @@ func TestAFailureThatAPresetHasTakenBackReturnsToTheBroker(t *testing.T) {
 	NoteInboxError(failed)
 	poisoned.msg.Metadata.Set(msgstate.PoisonHandlerKey, message.HandlerNameFromCtx(ctx))
 
-	for d, want := range map[*Delivery]bool{succeeded: false, failed: true, poisoned: true} {
+	for d, want := range map[*Watched]bool{succeeded: false, failed: true, poisoned: true} {
 		if got := d.MustReturn(); got != want {
 			t.Errorf("message %s must return: got %t, want %t", d.msg.UUID, got, want)
 		}

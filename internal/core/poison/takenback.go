@@ -13,11 +13,11 @@ import (
 
 // MustReturn reports whether a preset has cancelled the message, and its handling has failed. The message then goes
 // back to the broker even if it is acked. The ack of a handler that has succeeded despite the cancellation counts.
-func (d *Delivery) MustReturn() bool {
+func (d *Watched) MustReturn() bool {
 	return d.isTakenBack() && (d.failed.Load() || isMarked(d.msg))
 }
 
-func (d *Delivery) isTakenBack() bool {
+func (d *Watched) isTakenBack() bool {
 	return d.Err() != nil && errors.Is(context.Cause(d), ordering.ErrTakenBack)
 }
 

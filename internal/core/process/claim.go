@@ -13,7 +13,7 @@ import (
 type Claimer interface {
 	// Prepare is called before each transaction begins.
 	Prepare(ctx context.Context) error
-	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Held. The outcome means
+	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Occupied. The outcome means
 	// nothing after an error.
 	Claim(ctx context.Context, m *Member) (attempt.Outcome, error)
 }

@@ -12,14 +12,14 @@ import (
 // Some subscribers keep no copy of a message, at least in a shutdown; see [msgstate.IsOnlyCopy]. The end of such a
 // message's context is no reason to give it up:
 //
-//   - It waits for the database until its handler is stopped, see [PatienceOf].
+//   - It waits for the database until its handler is stopped, see [WaitingContextOf].
 //   - Each run of its handler gets a live context, and a whole grace period.
 //   - A handler that returns nil commits.
 //   - A failure reaches the poison queue, even after an interruption.
 
-// PatienceOf returns the context that limits a message's waits for the database. That is the message's own context,
-// unless the message is the only copy. A Timeout in front of the inbox still ends the waits.
-func PatienceOf(ctx context.Context) context.Context {
+// WaitingContextOf returns the context that limits a message's waits for the database. That is the message's own
+// context, unless the message is the only copy. A Timeout in front of the inbox still ends the waits.
+func WaitingContextOf(ctx context.Context) context.Context {
 	if !isPatient(ctx) {
 		return ctx
 	}
@@ -40,9 +40,9 @@ func isPatient(ctx context.Context) bool {
 func (c *Call) noteSubscriber() {
 	c.isOnlyCopy = !c.IsDispatched() && !c.Nested && msgstate.IsOnlyCopy(c.Context)
 
-	c.Patience = c.Context
+	c.Waiting = c.Context
 	if c.isOnlyCopy {
-		c.Patience = PatienceOf(c.Context)
+		c.Waiting = WaitingContextOf(c.Context)
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Step is a timed part of the work on events, such as the claim or the commit. It is unrelated to the steps of
+// Measurement is a timed part of the work on events, such as the claim or the commit.
 // inbox.Once. It has the fields of inbox.Step, which documents them.
-type Step struct {
+type Measurement struct {
 	Name     string
 	Start    time.Time
 	Took     time.Duration
@@ -29,7 +29,7 @@ const (
 )
 
 // Timed gets the steps of a transaction after its end. If it is nil, nothing is measured.
-type Timed func(steps ...Step)
+type Timed func(steps ...Measurement)
 
 // Now returns the time at which a step begins, or the zero time if nothing is measured.
 func (t Timed) Now() time.Time {
@@ -46,7 +46,7 @@ type stopwatch struct {
 	begun    time.Time
 	events   []identity.Event
 	contexts []context.Context
-	steps    []Step
+	steps    []Measurement
 }
 
 func (t Timed) stopwatch(calls ...*Call) *stopwatch {
@@ -66,7 +66,7 @@ func (t Timed) stopwatch(calls ...*Call) *stopwatch {
 // add adds a step that has just ended.
 func (w *stopwatch) add(name string, start time.Time, err error) {
 	if w != nil {
-		w.steps = append(w.steps, Step{name, start, time.Since(start), err, w.events, w.contexts})
+		w.steps = append(w.steps, Measurement{name, start, time.Since(start), err, w.events, w.contexts})
 	}
 }
 
@@ -79,7 +79,7 @@ func (w *stopwatch) merge(member *stopwatch) {
 
 func (w *stopwatch) report() {
 	if w != nil && len(w.steps) > 0 {
-		slices.SortFunc(w.steps, func(a, b Step) int { return a.Start.Compare(b.Start) })
+		slices.SortFunc(w.steps, func(a, b Measurement) int { return a.Start.Compare(b.Start) })
 		w.timed(w.steps...)
 	}
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // deliveryOf returns a call for a new delivery of an event.
-func deliveryOf(event int, consumer string) (c Call) {
-	c = Call{Delivery: message.NewMessage("", nil), Consumer: consumer}
+func deliveryOf(event int, consumer string) (c Request) {
+	c = Request{Delivery: message.NewMessage("", nil), Consumer: consumer}
 	binary.BigEndian.PutUint64(c.Event[:], uint64(event))
 
 	return c
@@ -36,7 +36,7 @@ func TestPausesAreBoundedAndKeepTheNewestEvent(t *testing.T) {
 }
 
 // waits starts all calls at once, and returns how long each has waited. end gets each call that is admitted.
-func waits(t *testing.T, pauses *Pauses, end func(Call), calls ...Call) (all []time.Duration) {
+func waits(t *testing.T, pauses *Pauses, end func(Request), calls ...Request) (all []time.Duration) {
 	t.Helper()
 
 	began, waited := time.Now(), make(chan time.Duration)
@@ -66,7 +66,7 @@ func TestASuccessEndsTheWaitOfTheOtherCopies(t *testing.T) {
 		pauses := &Pauses{Length: time.Minute}
 		pauses.NoteRefusal(deliveryOf(1, ""), new(Error))
 
-		got := waits(t, pauses, func(c Call) { pauses.ForgetEvent(c.Event) }, deliveryOf(1, ""), deliveryOf(1, ""))
+		got := waits(t, pauses, func(c Request) { pauses.ForgetEvent(c.Event) }, deliveryOf(1, ""), deliveryOf(1, ""))
 		if !slices.Equal(got, []time.Duration{time.Minute, time.Minute}) {
 			t.Errorf("the copies waited %v, want a minute", got)
 		}
@@ -78,7 +78,7 @@ func TestARefusedConsumerMakesOneCallAMinute(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		pauses := &Pauses{Length: time.Minute}
-		refuse := func(c Call) { pauses.NoteRefusal(c, new(Error)) }
+		refuse := func(c Request) { pauses.NoteRefusal(c, new(Error)) }
 
 		for range 2 * maxInARow { // the redeliveries of one event count once
 			refuse(deliveryOf(0, "billing"))

@@ -110,7 +110,7 @@ func (r *oneRow) newRelay(tb testing.TB, broker brokerFunc) *Relay {
 func deliver(tb testing.TB, r *Relay, outputs wire.Outputs) error {
 	tb.Helper()
 
-	_, err := r.Publish(tb.Context(), Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil)})
+	_, err := r.Publish(tb.Context(), Occasion{Outputs: outputs, Message: message.NewMessage("e1", nil)})
 
 	return err
 }
@@ -248,7 +248,7 @@ func TestTheTimerSavesALargeRowRightAfterAFailure(t *testing.T) {
 		r := row.newRelay(t, func(uuid string) error { return map[string]error{"1": io.EOF}[uuid] })
 
 		outputs, _ := row.read(t)
-		if _, err := r.Publish(t.Context(), Delivery{Outputs: outputs}); err == nil { // a resend leaves the save to the timer
+		if _, err := r.Publish(t.Context(), Occasion{Outputs: outputs}); err == nil { // a resend leaves the save to the timer
 			t.Fatal("no call has failed")
 		}
 

@@ -41,14 +41,14 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 				cancel()
 
 				first := message.NewMessageWithContext(ended, "e1", nil)
-				p, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: outputs, Message: first})
+				p, _, _ := r.takeTurn(t.Context(), Occasion{Outputs: outputs, Message: first})
 				p.handover = newHandover(first, nil, time.Hour)
 				r.endTurn(p)
 
 				left := make(chan wire.Outputs, 1)
 
 				go func() {
-					_, o, _ := r.takeTurn(t.Context(), Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil)})
+					_, o, _ := r.takeTurn(t.Context(), Occasion{Outputs: outputs, Message: message.NewMessage("e1", nil)})
 					left <- o
 				}()
 
@@ -76,7 +76,7 @@ func TestOnlyUnpublishedReturnedMessagesNeedAnotherDelivery(t *testing.T) {
 			outputs := wire.Outputs{Kept: []wire.Publication{callOf("k")}, Returned: callOf("r").Messages}
 			Stamp(&outputs)
 
-			d := Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil), ReturnTo: Router}
+			d := Occasion{Outputs: outputs, Message: message.NewMessage("e1", nil), ReturnTo: Router}
 
 			if arePublished {
 				p, _, _ := r.takeTurn(t.Context(), d)
@@ -151,10 +151,10 @@ func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
 			t.Parallel()
 
 			r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour}}}
-			first, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: c.known})
+			first, _, _ := r.takeTurn(t.Context(), Occasion{Outputs: c.known})
 			r.endTurn(first)
 
-			second, left, _ := r.takeTurn(t.Context(), Delivery{Outputs: c.saved})
+			second, left, _ := r.takeTurn(t.Context(), Occasion{Outputs: c.saved})
 			if got, want := wire.AppendOutputs(nil, left), wire.AppendOutputs(nil, c.left); !bytes.Equal(got, want) {
 				t.Errorf("left is %q, want %q", got, want)
 			}
@@ -189,7 +189,7 @@ func TestTheLimitOfACall(t *testing.T) {
 		for handler, want := range map[context.Context]time.Duration{
 			nil: 32 * time.Second, within(time.Second): 32 * time.Second, within(time.Hour): time.Hour, t.Context(): 0,
 		} {
-			if got := r.beginCall(new(progress), Delivery{HandlerContext: handler}, callOf("abc").Messages); got != want {
+			if got := r.beginCall(new(progress), Occasion{HandlerContext: handler}, callOf("abc").Messages); got != want {
 				t.Errorf("%v: three messages get %s, want %s", handler, got, want)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // Repeat continues a call of [Relay.Publish] that has failed with err. It publishes the failed messages again after each
 // call of pause, until they are out, the broker rejects them, or pause returns false. It keeps the turn meanwhile, so that
 // neither Inbox.Run nor a duplicate in this process sends the messages. Its results replace those of Publish.
-func (r *Relay) Repeat(ctx context.Context, d Delivery, err error, pause func() bool) ([]*message.Message, error) {
+func (r *Relay) Repeat(ctx context.Context, d Occasion, err error, pause func() bool) ([]*message.Message, error) {
 	defer r.Save() // after a nack, another process may get the event at once
 
 	d.HandlerContext = nil // only a first attempt may take unlimited time, see beginCall

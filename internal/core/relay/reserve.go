@@ -49,7 +49,7 @@ func (r *Relay) IsReserved(o wire.Outputs) bool {
 
 // AwaitReservation waits until a duplicate's outputs are no longer reserved, or giveUp returns true. It returns the
 // outputs that are still saved then.
-func (r *Relay) AwaitReservation(ctx context.Context, d Delivery, giveUp func() bool) wire.Outputs {
+func (r *Relay) AwaitReservation(ctx context.Context, d Occasion, giveUp func() bool) wire.Outputs {
 	began := time.Now()
 
 	if !d.ranHandler() && began.UnixMilli() < d.Outputs.Reservation.Until {
@@ -73,7 +73,7 @@ func (r *Relay) AwaitReservation(ctx context.Context, d Delivery, giveUp func() 
 }
 
 // readAgain returns what is still saved of a delivery's outputs. It returns d.Outputs if it cannot read them.
-func (r *Relay) readAgain(ctx context.Context, d Delivery) wire.Outputs {
+func (r *Relay) readAgain(ctx context.Context, d Occasion) wire.Outputs {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.DB.Timing.Publish)
 	defer cancel()
 

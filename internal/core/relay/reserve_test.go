@@ -50,7 +50,7 @@ func TestACancelledDeliveryThatHasCommittedAwaitsItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour, Publish: time.Second}}}
 		outputs := wire.Outputs{Stamp: 1, Kept: publications(nil)}
-		p, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil)})
+		p, _, _ := r.takeTurn(t.Context(), Occasion{Outputs: outputs, Message: message.NewMessage("e1", nil)})
 
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -58,7 +58,7 @@ func TestACancelledDeliveryThatHasCommittedAwaitsItsTurn(t *testing.T) {
 		left := make(chan wire.Outputs)
 
 		go func() {
-			_, o, _ := r.takeTurn(cancelled, Delivery{Outputs: outputs, Message: message.NewMessage("e1", nil), HandlerContext: cancelled})
+			_, o, _ := r.takeTurn(cancelled, Occasion{Outputs: outputs, Message: message.NewMessage("e1", nil), HandlerContext: cancelled})
 			left <- o
 		}()
 
@@ -86,14 +86,14 @@ func TestSavesAreMoreFrequentOnlyAfterADuplicate(t *testing.T) {
 			}
 		}
 
-		r.AwaitReservation(t.Context(), Delivery{Outputs: outputs, HandlerContext: t.Context()}, nil)
+		r.AwaitReservation(t.Context(), Occasion{Outputs: outputs, HandlerContext: t.Context()}, nil)
 		requirePause("after a new event", 250*time.Millisecond)
 
-		r.AwaitReservation(t.Context(), Delivery{Outputs: outputs}, nil)
+		r.AwaitReservation(t.Context(), Occasion{Outputs: outputs}, nil)
 		requirePause("after a duplicate", 50*time.Millisecond)
 
 		<-time.After(hasteMemory)
-		r.AwaitReservation(t.Context(), Delivery{Outputs: outputs}, nil) // the reservation has expired
+		r.AwaitReservation(t.Context(), Occasion{Outputs: outputs}, nil) // the reservation has expired
 		requirePause("later", 250*time.Millisecond)
 	})
 }
@@ -167,7 +167,7 @@ func TestADuplicateOutwaitsThePauseOfAHold(t *testing.T) {
 		const pause = 10 * time.Second
 
 		r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour, Publish: time.Second, Send: time.Minute}}}
-		d := Delivery{Outputs: wire.Outputs{Stamp: 1, Kept: publications(nil)}, Message: message.NewMessage("e1", nil)}
+		d := Occasion{Outputs: wire.Outputs{Stamp: 1, Kept: publications(nil)}, Message: message.NewMessage("e1", nil)}
 		began, waited := time.Now(), make(chan time.Duration, 1)
 
 		_, _ = r.Repeat(t.Context(), d, io.EOF, func() bool {

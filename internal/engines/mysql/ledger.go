@@ -34,7 +34,7 @@ const (
 	onRecordNow = onRecord + ` LOCK IN SHARE MODE`
 )
 
-// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
+// Claim records an event as processed, unless it is on record or its ordering key is occupied (see occupied.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	columns := eventColumns(e)
 	columns[0] = e.Key[:] // claimOne takes the key as bytes, not in hexadecimal
@@ -42,8 +42,8 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	statement := claimOne
 	args := routedArgs(tx, append(columns, stamp(tx))...)
 	if e.HasOrderingKey() {
-		orderingKey := int64(e.UnlessHeld)
-		statement = claimOneUnlessHeld
+		orderingKey := int64(e.UnlessOccupied)
+		statement = claimOneUnlessOccupied
 		args = append([]any{orderingKey, orderingKey}, args...) // for its two lookups
 	}
 

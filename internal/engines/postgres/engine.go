@@ -71,7 +71,7 @@ func (Engine) Prepared() []string {
 		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, recordWithoutOutputs, recordWithOutputs,
 		storeOutputs, deleteMessage, deleteMessages, useIndexesOnce, isCurrent, useIndexes, paused, storeEvents,
 		unfinished, storeMessages, fetch, ledgerFields, clock, dueQueues, renew, owned, finish, release, lockOrder,
-		makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
+		makeDue, claimOneUnlessOccupied, claimManyUnlessOccupied,
 	}
 }
 

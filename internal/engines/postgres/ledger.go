@@ -51,7 +51,7 @@ const (
 	claimStamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
 )
 
-// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
+// Claim records an event as processed, unless it is on record or its ordering key is occupied (see occupied.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	statement := claimOne
 	args := []any{
@@ -60,8 +60,8 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	}
 
 	if e.HasOrderingKey() {
-		statement = claimOneUnlessHeld
-		args = append(args, int64(e.UnlessHeld))
+		statement = claimOneUnlessOccupied
+		args = append(args, int64(e.UnlessOccupied))
 	}
 
 	n, err := execClaim(ctx, tx, statement, args...)
@@ -72,7 +72,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 // ClaimBatch records events as processed, except those that are on record or whose ordering keys are held.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
-		return runBatchClaim(ctx, tx, claimManyUnlessHeld, columnArrays(events, 7, columnsWithOrderingKey))
+		return runBatchClaim(ctx, tx, claimManyUnlessOccupied, columnArrays(events, 7, columnsWithOrderingKey))
 	}
 
 	return runBatchClaim(ctx, tx, claimMany, columnArrays(events, 6, eventColumns))

@@ -25,15 +25,15 @@ const (
 		ON CONFLICT (key) DO NOTHING RETURNING key, processed_at || ''`
 )
 
-// Claim records an event as processed, unless it is on record or its ordering key is held (see held.go).
+// Claim records an event as processed, unless it is on record or its ordering key is occupied (see occupied.go).
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	c := eventColumns(e)
 	statement := claimOne
 	args := []any{e.Key[:], c[1], c[2], c[3], c[4]}
 
 	if e.HasOrderingKey() {
-		statement = claimOneUnlessHeld
-		args = append(args, int64(e.UnlessHeld))
+		statement = claimOneUnlessOccupied
+		args = append(args, int64(e.UnlessOccupied))
 	}
 
 	if n, err := tx.Exec(ctx, statement, args...); err != nil || n != 1 {
@@ -48,7 +48,7 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 	statement := claimMany
 	row := eventColumns
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
-		statement = claimManyUnlessHeld
+		statement = claimManyUnlessOccupied
 		row = columnsWithOrderingKey
 	}
 

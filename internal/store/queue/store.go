@@ -23,7 +23,7 @@ import (
 // Store runs one transaction, which has these steps:
 //
 //  1. recordEvents locks the ordering keys and writes the events to the ledger, which shows which events are new.
-//  2. Store finds the messages that an earlier call has leased, and the ordering keys that are held.
+//  2. Store finds the messages that an earlier call has leased, and the ordering keys that are occupied.
 //  3. buildRows decides what becomes of each arrival (see findings.place), and encodes the messages.
 //  4. Store inserts the messages, and makeStoredDue makes the first message of each ordering key due.
 //
@@ -56,7 +56,7 @@ func (q *Queue) Store(
 			}
 		}
 
-		found.held, err = q.findHeldOfLeased(ctx, tx, found.resolved)
+		found.occupied, err = q.findOccupiedOfLeased(ctx, tx, found.resolved)
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ type Arrival struct {
 	OrderingKey store.OrderingKey
 	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
 	Message     *message.Message
-	Lease       bool          // store it leased, if it is new and its ordering key is not held
+	Lease       bool          // store it leased, if it is new and its ordering key is not occupied
 	Unclaimed   bool          // [store.Ledger.Unclaim] has left the event unprocessed; Lease applies as if it were new
 	Delay       time.Duration // how long the message waits before it is due
 	Refused     error         // why it becomes a dead letter, if it is new
@@ -114,7 +114,7 @@ const (
 	StoredDue                  // for any worker, after its delay and in its turn
 	StoredLeased               // leased by the caller
 	StoredDead                 // a dead letter, because it was refused
-	StoredBehind               // not leased, because its ordering key is held
+	StoredBehind               // not leased, because its ordering key is occupied
 )
 
 // Message is the row of a message to be stored. Start and Size locate its encoded [wire.Stored] in the data that
@@ -130,11 +130,11 @@ type Message struct {
 
 // findings are the facts about the arrivals that Store's transaction has read from the database.
 type findings struct {
-	resolved     []Arrival       // the arrivals in their order; some may have adopted their former identities
-	fresh        store.Keys      // the events that this transaction has recorded
-	known        store.Sightings // the other events; Matches is set if the message has to be stored again
-	leasedBefore store.Keys      // the messages that an earlier call of Store has leased despite its error
-	held         store.HeldKeys  // the held ordering keys of the arrivals that ask for a lease
+	resolved     []Arrival          // the arrivals in their order; some may have adopted their former identities
+	fresh        store.Keys         // the events that this transaction has recorded
+	known        store.Sightings    // the other events; Matches is set if the message has to be stored again
+	leasedBefore store.Keys         // the messages that an earlier call of Store has leased despite its error
+	occupied     store.OccupiedKeys // the occupied ordering keys of the arrivals that ask for a lease
 }
 
 // recordEvents locks the ordering keys of the arrivals, and records their events in the ledger. It sets the fields
@@ -189,8 +189,9 @@ func (q *Queue) storeNewEvents(
 	return fresh, unfinished, err
 }
 
-// findHeldOfLeased returns the held ordering keys of the arrivals that ask for a lease. It needs the keys' locks.
-func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []Arrival) (store.HeldKeys, error) {
+// findOccupiedOfLeased returns the occupied ordering keys of the arrivals that ask for a lease. It needs the keys'
+// locks.
+func (q *Queue) findOccupiedOfLeased(ctx context.Context, tx *store.Tx, arrivals []Arrival) (store.OccupiedKeys, error) {
 	var order []store.OrderingKey
 
 	for _, a := range arrivals {
@@ -203,7 +204,7 @@ func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []A
 		return nil, nil
 	}
 
-	return tx.FindHeld(ctx, order)
+	return tx.FindOccupied(ctx, order)
 }
 
 // newRows are the messages that Store has to insert.
@@ -287,16 +288,16 @@ func (f findings) place(a Arrival) placement {
 	switch {
 	case f.leasedBefore[a.Key]:
 		return placement{result: StoredLeased, writesNothing: true}
-	case leasable && !f.held[a.OrderingKey]:
+	case leasable && !f.occupied[a.OrderingKey]:
 		return placement{result: StoredLeased}
 	case (leasable || isNew) && a.Refused != nil && a.DiesInTurn:
 		// The worker that fetches the message finds the refusal in its history, and makes it a dead letter.
 		return placement{result: StoredDue, refusalKind: wire.Refused}
 	case isNew && a.Refused != nil:
 		return placement{result: StoredDead, refusalKind: wire.Dead}
-	case leasable: // its ordering key is held
+	case leasable: // its ordering key is occupied
 		return placement{result: StoredBehind}
-	case isUnfinished && f.held[a.OrderingKey]:
+	case isUnfinished && f.occupied[a.OrderingKey]:
 		// The event has had its turn, so its outputs need not wait for later messages.
 		return placement{result: StoredDue, dropsOrderingKey: true}
 	case isNew, isUnfinished:

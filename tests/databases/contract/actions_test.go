@@ -89,7 +89,7 @@ func (w *world) cutoff() store.Time { return store.Time(w.now.Add(-time.Hour / 2
 
 func (e event) order() store.OrderingKey { return store.OrderingKey(e.number("order")) }
 
-func (e event) arrival() store.Event { return store.Event{Key: e.key, UnlessHeld: e.order()} }
+func (e event) arrival() store.Event { return store.Event{Key: e.key, UnlessOccupied: e.order()} }
 
 func (e event) token() store.Token {
 	return store.Token{Key: e.key, Owner: mine, Number: cmp.Or(e.number("token"), 1)}

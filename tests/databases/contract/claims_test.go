@@ -11,7 +11,7 @@ const recorded = " received_at=now " + returned
 var claims = []contract{
 	{sentence: "claims only a new event", when: once(each(claim)), rows: newAndKnown},
 	{sentence: "claims only the new events of a batch", when: once(claimBatch), rows: newAndKnown},
-	{sentence: "claims no event of a held key", when: claimUnlessHeld, rows: heldAndFree(recorded + claimed)},
+	{sentence: "claims no event of a held key", when: claimUnlessOccupied, rows: heldAndFree(recorded + claimed)},
 	{
 		sentence: "claims no event of a held key in a batch",
 		only:     []testdb.Engine{testdb.PGX, testdb.SQLite},
@@ -23,7 +23,7 @@ var claims = []contract{
 	{
 		sentence: "claims no event of a held key in an old table",
 		only:     testdb.Postgres,
-		when:     withHighSeqs(claimUnlessHeld),
+		when:     withHighSeqs(claimUnlessOccupied),
 		rows:     heldAndFree(recorded + claimed),
 	},
 	{
@@ -149,8 +149,8 @@ func claimBatch(w *world, tx *store.Tx) (store.Keys, error) {
 	return w.ClaimBatch(w.ctx, tx, list(w, event.arrival))
 }
 
-// claimUnlessHeld gives each event its own transaction, which MariaDB's statement needs.
-func claimUnlessHeld(w *world) (store.Keys, error) {
+// claimUnlessOccupied gives each event its own transaction, which MariaDB's statement needs.
+func claimUnlessOccupied(w *world) (store.Keys, error) {
 	keys := store.Keys{}
 
 	for _, e := range w.listed() {
@@ -162,7 +162,7 @@ func claimUnlessHeld(w *world) (store.Keys, error) {
 
 			arrival := e.arrival()
 			if !inClaim {
-				arrival.UnlessHeld = 0
+				arrival.UnlessOccupied = 0
 			}
 
 			keys[e.key], err = w.Claim(w.ctx, tx, arrival)
@@ -175,13 +175,13 @@ func claimUnlessHeld(w *world) (store.Keys, error) {
 }
 
 func isFree(w *world, tx *store.Tx, e event) (bool, error) {
-	held, err := tx.FindHeld(w.ctx, []store.OrderingKey{e.order()})
+	held, err := tx.FindOccupied(w.ctx, []store.OrderingKey{e.order()})
 
 	return len(held) == 0, err
 }
 
 func areFree(w *world, tx *store.Tx) (store.Keys, error) {
-	held, err := tx.FindHeld(w.ctx, list(w, event.order))
+	held, err := tx.FindOccupied(w.ctx, list(w, event.order))
 
 	free := store.Keys{}
 	for _, e := range w.listed() {

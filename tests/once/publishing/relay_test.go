@@ -29,7 +29,7 @@ type staged struct {
 	t        *testing.T
 	db       *testdb.DB
 	broker   *broker
-	delivery relay.Delivery
+	delivery relay.Occasion
 }
 
 func stage(t *testing.T, sentence string, test func(t *testing.T, s *staged)) {
@@ -56,7 +56,7 @@ func stage(t *testing.T, sentence string, test func(t *testing.T, s *staged)) {
 		_, err := s.Publishers.Add("events", s.broker)
 		require.OK(t, err)
 
-		s.delivery = relay.Delivery{Event: eventOf("billing"), Outputs: s.saved(), Message: duplicate, ReturnTo: relay.Router}
+		s.delivery = relay.Occasion{Event: eventOf("billing"), Outputs: s.saved(), Message: duplicate, ReturnTo: relay.Router}
 		test(t, s)
 	})
 }
@@ -219,9 +219,9 @@ func TestTheRelaysHold(t *testing.T) {
 		require.Equal(t, "calls", s.broker.refusals(), 1)
 	})
 
-	for name, change := range map[string]func(*relay.Delivery){
-		"without a recipient":       func(d *relay.Delivery) { d.ReturnTo = relay.Nobody },
-		"without returned messages": func(d *relay.Delivery) { d.Outputs.Returned = nil },
+	for name, change := range map[string]func(*relay.Occasion){
+		"without a recipient":       func(d *relay.Occasion) { d.ReturnTo = relay.Nobody },
+		"without returned messages": func(d *relay.Occasion) { d.Outputs.Returned = nil },
 	} {
 		stage(t, "returns only its error "+name, func(t *testing.T, s *staged) {
 			change(&s.delivery)

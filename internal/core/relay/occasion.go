@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Delivery is an occasion to publish the outputs of a committed event.
-type Delivery struct {
+// Occasion is a chance to publish the outputs of a committed event.
+type Occasion struct {
 	Event   store.Event
 	Outputs wire.Outputs     // as committed, or as read from the database
 	Message *message.Message // the delivered message; nil in Inbox.Run, and for a poison copy
@@ -46,17 +46,17 @@ const (
 )
 
 // isResend reports whether no message of a subscriber has caused the delivery.
-func (d Delivery) isResend() bool { return d.Message == nil }
+func (d Occasion) isResend() bool { return d.Message == nil }
 
 // ranHandler reports whether the delivery's own call of the handler has committed the outputs.
-func (d Delivery) ranHandler() bool { return d.HandlerContext != nil }
+func (d Occasion) ranHandler() bool { return d.HandlerContext != nil }
 
 // hasInboxSubscriber reports whether a subscriber of the inbox decides about the next attempt, instead of the broker.
-func (d Delivery) hasInboxSubscriber() bool { return d.NoteError != nil }
+func (d Occasion) hasInboxSubscriber() bool { return d.NoteError != nil }
 
 // isRouted reports whether a router is known to publish the returned messages of a delivery. It returns false for
 // replies, which stay saved.
-func (d Delivery) isRouted() bool {
+func (d Occasion) isRouted() bool {
 	if d.isResend() || identity.IsRequest(d.Message.Metadata) {
 		return false
 	}
@@ -66,7 +66,7 @@ func (d Delivery) isRouted() bool {
 
 // routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they
 // are not routed, or if the router's publisher chooses their topics.
-func (d Delivery) routerTopic() string {
+func (d Occasion) routerTopic() string {
 	if !d.isRouted() {
 		return ""
 	}
@@ -76,7 +76,7 @@ func (d Delivery) routerTopic() string {
 
 // mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher. They may
 // if their topic is known, and no message for that topic has failed.
-func (d Delivery) mayOvertake(failed publish.Failures) bool {
+func (d Occasion) mayOvertake(failed publish.Failures) bool {
 	topic := d.routerTopic()
 
 	for to := range failed {

@@ -1,13 +1,13 @@
 // Package poison keeps interrupted messages out of a service's own poison queue.
 //
-// A subscriber interrupts a message by cancelling its context: in a shutdown, a rebalance, or after a lost connection to
-// the broker. The handler then returns an error, which a poison queue cannot tell from a failure. There are two
+// A subscriber interrupts a message by cancelling its context: in a shutdown, a rebalance, or after a lost connection
+// to the broker. The handler then returns an error, which a poison queue cannot tell from a failure. There are two
 // protections:
 //
 //   - The presets do not pass a poison queue's ack on to the broker, and do not publish its copy. See takenback.go.
 //   - With any subscriber, [FailuresOnly] hides the error from the poison queue.
 //
-// Both learn from a [Delivery] what has happened further down the middleware chain, because Retry replaces the error.
+// Both learn from a [Watched] what has happened further down the middleware chain, because Retry replaces the error.
 // FailuresOnly answers an error by the first matching row:
 //
 //	the delivery                                         answer
@@ -37,9 +37,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 )
 
-// Delivery is the context of a delivered message, in which the inbox notes how the message has failed. It is safe for
+// Watched is the context of a delivered message, in which the inbox notes how the message has failed. It is safe for
 // concurrent use.
-type Delivery struct {
+type Watched struct {
 	context.Context
 
 	NackDrops bool // a preset's broker discards a nacked message, unless it was refused
@@ -62,12 +62,12 @@ type Delivery struct {
 
 	waited, grace atomic.Int64 // durations, see NoteWait
 	relayed       atomic.Pointer[Relayed]
-	held          atomic.Pointer[[]*message.Message] // see TakeHeld
+	unpublished   atomic.Pointer[[]*message.Message] // see TakeUnpublished
 }
 
-// Watch gives msg a new [Delivery] as its context.
-func Watch(msg *message.Message) *Delivery {
-	d := &Delivery{Context: msg.Context(), msg: msg, began: time.Now()}
+// Watch gives msg a new [Watched] as its context.
+func Watch(msg *message.Message) *Watched {
+	d := &Watched{Context: msg.Context(), msg: msg, began: time.Now()}
 	d.wasEnded = d.Err() != nil
 	msg.SetContext(d)
 
@@ -77,7 +77,7 @@ func Watch(msg *message.Message) *Delivery {
 type deliveryKey struct{}
 
 // Value implements [context.Context].
-func (d *Delivery) Value(key any) any {
+func (d *Watched) Value(key any) any {
 	switch key.(type) {
 	case deliveryKey, msgstate.OutermostKey:
 		return d
@@ -87,11 +87,11 @@ func (d *Delivery) Value(key any) any {
 }
 
 // String keeps fmt from reading the fields, which other goroutines change.
-func (d *Delivery) String() string { return fmt.Sprint(d.Context) + ".WithValue(inbox)" }
+func (d *Watched) String() string { return fmt.Sprint(d.Context) + ".WithValue(inbox)" }
 
 // deliveryOf returns the innermost delivery of a context, or nil. A preset and FailuresOnly each add a delivery.
-func deliveryOf(ctx context.Context) *Delivery {
-	d, _ := ctx.Value(deliveryKey{}).(*Delivery)
+func deliveryOf(ctx context.Context) *Watched {
+	d, _ := ctx.Value(deliveryKey{}).(*Watched)
 
 	return d
 }
@@ -122,8 +122,8 @@ func NoteInboxError(ctx context.Context) {
 	}
 }
 
-// NoteRefusal records that the inbox has refused a handler's mistake, or has paused the handler after a refusal. It must
-// precede the message's nack.
+// NoteRefusal records that the inbox has refused a handler's mistake, or has paused the handler after a refusal. It
+// must precede the message's nack.
 func NoteRefusal(ctx context.Context) {
 	for d := deliveryOf(ctx); d != nil; d = deliveryOf(d.Context) {
 		d.refused.Store(true)
@@ -131,7 +131,7 @@ func NoteRefusal(ctx context.Context) {
 }
 
 // IsRefused reports whether a refusal has failed the message, which can then be handled once the code is fixed.
-func (d *Delivery) IsRefused() bool { return d.refused.Load() }
+func (d *Watched) IsRefused() bool { return d.refused.Load() }
 
 // NoteRejection records that the inbox has not admitted the message, for example because it has no id.
 func NoteRejection(ctx context.Context) {
@@ -162,7 +162,7 @@ func NoteAck(ctx context.Context, msg *message.Message) {
 }
 
 // hasFailedInInbox reports whether the error is the inbox's own, and neither a handler's nor another middleware's.
-func (d *Delivery) hasFailedInInbox() bool {
+func (d *Watched) hasFailedInInbox() bool {
 	return (d.rejected.Load() || d.failed.Load()) && !d.handlerFailed.Load()
 }
 
@@ -177,7 +177,7 @@ func NoteWait(ctx context.Context, waited, grace time.Duration) {
 
 // hadItsTime reports whether the handler had about as much time as without the inbox. It had not if the context has
 // ended while the inbox was waiting for the database or the broker, or if earlier waits have cost it over a tenth.
-func (d *Delivery) hadItsTime() bool {
+func (d *Watched) hadItsTime() bool {
 	endedWhileWaiting := d.inboxInterrupted.Load() && !d.handlerInterrupted.Load()
 	lost := time.Duration(d.waited.Load() - d.grace.Load())
 

@@ -6,10 +6,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks the
-// key. A new message of a held key must not be claimed, because it would overtake the stored messages.
+// An ordering key is occupied while it has a stored message that is not a dead letter, or a dead letter that blocks the
+// key. A new message of an occupied key must not be claimed, because it would overtake the stored messages.
 
-// isFree returns an SQL condition that is true if the ordering key is not held.
+// isFree returns an SQL condition that is true if the ordering key is not occupied.
 func isFree(key string) string {
 	return hasNone(key, `p.dead_at IS NULL`) + ` AND ` + hasNone(key, isBlocking)
 }
@@ -27,12 +27,12 @@ func hasNone(key, predicate string) string {
 }
 
 var (
-	claimOneUnlessHeld = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
+	claimOneUnlessOccupied = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 		SELECT $1::uuid, $2::text, $3::text, $4::text, $5::text || {limit_idle}, $6::integer, now()
 		WHERE ` + isFree(`$7::bigint`) + `
 		ON CONFLICT (key) DO NOTHING`
 
-	claimManyUnlessHeld = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $8::integer), claimed AS (
+	claimManyUnlessOccupied = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $8::integer), claimed AS (
 			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint, now()
 			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[], $7::bigint[])
@@ -44,11 +44,11 @@ var (
 )
 
 func columnsWithOrderingKey(e store.Event) []string {
-	return append(eventColumns(e), strconv.FormatInt(int64(e.UnlessHeld), 10))
+	return append(eventColumns(e), strconv.FormatInt(int64(e.UnlessOccupied), 10))
 }
 
-// HeldQuery returns a statement that finds the held keys.
-func (Engine) HeldQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
+// OccupiedQuery returns a statement that finds the occupied keys.
+func (Engine) OccupiedQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
 	return `SELECT k.ordering_key FROM unnest(ARRAY[` +
 		store.JoinOrderingKeys(order) + `]::bigint[]) AS k (ordering_key)
 		WHERE NOT (` + isFree(`k.ordering_key`) + `)`, nil
