@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/watermill-inbox/inbox v0.0.0-20270108163308-d04a4b0a5b92
+	github.com/watermill-inbox/inbox v0.0.0-20270109021128-5ac67c94593e
 )
 
 require (

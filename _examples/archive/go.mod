@@ -5,8 +5,8 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270108163308-d04a4b0a5b92
-	github.com/watermill-inbox/inbox/archive v0.0.0-20270108163308-d04a4b0a5b92
+	github.com/watermill-inbox/inbox v0.0.0-20270109021128-5ac67c94593e
+	github.com/watermill-inbox/inbox/archive v0.0.0-20270109021128-5ac67c94593e
 	gocloud.dev v0.51.0
 )
 
