@@ -13,8 +13,9 @@ import (
 type conflict struct {
 	problem
 	Changes  []change
-	Consumer string // the consumer whose pause or mark has changed
-	Back     string // the URL of the current form
+	Consumer string     // the consumer whose pause or mark has changed
+	Holders  holderList // of the events that the form has erased before the conflict
+	Back     string     // the URL of the current form
 }
 
 // change says what has happened to an event since a form's page was read.
@@ -58,6 +59,8 @@ func describeChange(shown phase, e inbox.Entry) string {
 		return "was handled"
 	case len(e.Edits) > 0:
 		return "was edited and requeued"
+	case !lastRequeue(e).IsZero():
+		return "was requeued"
 	default:
 		return "has arrived anew"
 	}

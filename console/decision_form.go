@@ -82,7 +82,7 @@ func (f *decisionForm) review(
 	affected := slices.Concat(events, letters)
 	wasUnhandled := func(e inbox.Entry) bool { return f.shown[e.Key].phase == phaseUnhandled }
 
-	if err := f.c.addEdits(ctx, affected, wasUnhandled); err != nil {
+	if err := f.c.addActions(ctx, affected, wasUnhandled); err != nil {
 		return nil, nil, err
 	}
 
@@ -100,11 +100,16 @@ func (f *decisionForm) review(
 		return nil, nil, f.refuse(errChanged, changes)
 	}
 
-	if slices.ContainsFunc(letters, isLeased) {
-		return nil, busy, nil
+	idle = slices.DeleteFunc(slices.Clone(events), isLeased)
+
+	// An idle event's erasure includes its letters, also those that the form lists as events.
+	if f.erases() && len(busy) > 0 && len(idle) > 0 {
+		if letters, err = f.c.findCollisions(ctx, f.r, idle...); err != nil || slices.ContainsFunc(letters, isLeased) {
+			return nil, busy, err
+		}
 	}
 
-	return slices.DeleteFunc(slices.Clone(events), isLeased), busy, nil
+	return idle, busy, nil
 }
 
 func isLeased(e inbox.Entry) bool { return e.State == inbox.StateLeased }

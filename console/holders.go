@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"net/url"
 	"slices"
 
@@ -48,9 +47,7 @@ type holderList struct {
 }
 
 // holders looks up the result of addHolders. A failure only leaves a note, since the page must report the erasure.
-func (c *console) holders(ctx context.Context, r *http.Request) holderList {
-	query := r.URL.Query()
-
+func (c *console) holders(ctx context.Context, query url.Values) holderList {
 	var keys []inbox.Key
 
 	for _, text := range query[heldUnder] {
@@ -59,11 +56,18 @@ func (c *console) holders(ctx context.Context, r *http.Request) holderList {
 		}
 	}
 
-	found, err := c.entriesByKey(ctx, keys...)
+	if len(keys) == 0 {
+		return holderList{More: query.Has(moreHolders)}
+	}
+
+	// A letter that was edited and handled still has its original message.
+	letters, lettersErr := bridge.FindCollisions(ctx, c.ib, keys...)
+
+	found, err := c.entriesByKey(ctx, append(keys, letters[:min(len(letters), maxHolders)]...)...)
 	found = slices.DeleteFunc(found, isErased)
 	slices.SortStableFunc(found, func(a, b inbox.Entry) int { return cmp.Compare(a.Event.Consumer, b.Event.Consumer) })
 
-	return holderList{Events: found, More: err != nil || query.Has(moreHolders)}
+	return holderList{Events: found, More: cmp.Or(err, lettersErr) != nil || len(letters) > maxHolders || query.Has(moreHolders)}
 }
 
 func isErased(e inbox.Entry) bool { return e.Erasure != nil }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -57,12 +58,12 @@ type stamp struct {
 }
 
 // detailsOf returns a hash of what must not change within a phase. Lists and lookups both fill in its fields, except
-// that a list needs addEdits.
+// that a list needs addActions.
 func detailsOf(e inbox.Entry, p phase) string {
 	details := fmt.Sprintln(e.ReceivedAt.UnixMicro(), e.ProcessedAt.UnixMicro(), e.Resolution != nil, e.Erasure != nil)
 
 	if p == phaseUnhandled {
-		details += fmt.Sprintln(len(e.Edits))
+		details += fmt.Sprintln(len(e.Edits), lastRequeue(e).UnixMicro())
 	}
 
 	if p == phaseDead { // an edit requeues the dead letter, and so changes its time too
@@ -72,6 +73,17 @@ func detailsOf(e inbox.Entry, p phase) string {
 	hash := sha256.Sum256([]byte(details))
 
 	return fmt.Sprintf("%x", hash[:5])
+}
+
+// lastRequeue returns when the event was last requeued as a dead letter, or the zero time. "Retry now" does not count.
+func lastRequeue(e inbox.Entry) (at time.Time) {
+	for i, record := range e.History {
+		if record.Kind == inbox.HistoryRequeued && i > 0 && e.History[i-1].Kind == inbox.HistoryDead {
+			at = record.At
+		}
+	}
+
+	return at
 }
 
 // formatStamps returns the value of a form's field for these events.
@@ -109,25 +121,25 @@ func (s stamps) parse(field string) (keys []inbox.Key, ok bool) {
 	return keys, true
 }
 
-// addEdits fills in the edits of those entries for which they matter. Only a lookup of each event reads its edits.
-func (c *console) addEdits(ctx context.Context, entries []inbox.Entry, matter func(e inbox.Entry) bool) error {
+// addActions fills in the edits and the history of those entries for which they matter. Only a lookup reads them.
+func (c *console) addActions(ctx context.Context, entries []inbox.Entry, matter func(e inbox.Entry) bool) error {
 	wanted := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return !matter(e) })
 	if len(wanted) == 0 {
 		return nil
 	}
 
-	edits := make(map[inbox.Key][]inbox.Attribution)
+	actions := make(map[inbox.Key]inbox.Entry)
 
-	for e, err := range c.ib.Entries(ctx, inbox.Filter{Keys: keysOf(wanted), Brief: true}) {
+	for e, err := range c.ib.Entries(ctx, inbox.Filter{Keys: keysOf(wanted)}) {
 		if err != nil {
 			return err
 		}
 
-		edits[e.Key] = e.Edits
+		actions[e.Key] = inbox.Entry{Edits: e.Edits, History: e.History} // without the message, which may be large
 	}
 
 	for i, e := range entries {
-		entries[i].Edits = edits[e.Key]
+		entries[i].Edits, entries[i].History = actions[e.Key].Edits, actions[e.Key].History
 	}
 
 	return nil

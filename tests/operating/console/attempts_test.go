@@ -24,6 +24,18 @@ var errBank = errors.New("the bank is down")
 func consume(t *testing.T, db *testdb.DB, events int, handle message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) site {
 	t.Helper()
 
+	s, orders := consumeFrom(t, db, handle, opts...)
+	for i := range events {
+		orders.Deliver(t, message.NewMessage(fmt.Sprint("e", i), nil))
+	}
+
+	return s
+}
+
+// consumeFrom runs the consumer billing, and returns its topic.
+func consumeFrom(t *testing.T, db *testdb.DB, handle message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (site, running.Broker) {
+	t.Helper()
+
 	ib, router, orders := db.New(t), running.NewRouter(t), running.NewBroker()
 
 	pages, err := console.New(ib, console.WithAuthorize(anybody), console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody))
@@ -33,11 +45,7 @@ func consume(t *testing.T, db *testdb.DB, events int, handle message.NoPublishHa
 	require.OK(t, err)
 	running.Run(t, router)
 
-	for i := range events {
-		orders.Deliver(t, message.NewMessage(fmt.Sprint("e", i), nil))
-	}
-
-	return site{pages, ib}
+	return site{pages, ib}, orders
 }
 
 func TestAFormOfAFailingConsumer(t *testing.T) {
