@@ -7,7 +7,7 @@ var (
 		"Give each remote call an idempotency key, or make the call in inbox.Once.")
 	SkippedDuplicates = notice("skipped-duplicates",
 		"Inbox skips events that the consumer has already received",
-		"That is normal after a redelivery; to run a replay, first forget its events with inbox forget.")
+		"If you are replaying events on purpose, first forget them with `inbox forget`.")
 	GeneratedID = notice("generated-id",
 		"Inbox gives each message without an id a new id, as core NATS never redelivers",
 		"To skip a producer's resends too, let it send an id, or pass WithEventID.")

@@ -231,7 +231,8 @@ func TestDefaultLoggerIsQuietUntilSomethingIsWrong(t *testing.T) {
 	s.start(t, s.failing(2))
 	s.deliver(t, "e1", "e1", "e2", "e2")
 	s.awaitOnce(t, "e1", "e2")
-	require.Equal(t, "log", output.End(), "")
+	require.Eventually(t, "the first duplicate's line", func() bool { return strings.Contains(output.End(), "skipped-duplicates") })
+	require.Equal(t, "lines", strings.Count(output.End(), "\n"), 1)
 
 	s.deliver(t, "null")
 	require.Eventually(t, "a log line", func() bool { return strings.Contains(output.End(), "dead letter") })
