@@ -62,7 +62,9 @@ func (a *app) measure(ctx context.Context, duration time.Duration, inFlight int)
 		table = schema + "." + table
 	}
 
-	db, ib, err := a.connectTo(ctx, dsn, table, inbox.WithConsumer(func(*message.Message) string { return "bench" }))
+	db, ib, err := a.connectTo(ctx, dsn, table,
+		inbox.WithConsumer(func(*message.Message) string { return "bench" }),
+		inbox.WithLogger(watermill.NopLogger{})) // the duplicates are deliberate, and a failure ends the command
 	if err != nil {
 		return err
 	}
