@@ -19,6 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 type tenantKey struct{}
@@ -211,7 +212,8 @@ func TestOnlyAHookThatCannotRunIsRefused(t *testing.T) {
 
 			if c.isSkipped {
 				require.ErrorNames(t, err, "could run as another tenant", "to AfterRelease")
-				s.requireRecorded(t, 0)
+				s.requireRecorded(t, 1)
+				require.Equal(t, "that record is a letter", testdb.Dead(t, s.Inbox)[0].Refused, true)
 			} else {
 				require.OK(t, err)
 			}

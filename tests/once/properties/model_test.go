@@ -148,7 +148,8 @@ func (m *model) compare(t *testing.T, db *testdb.DB) {
 		t.Errorf("effects %v, in the model %v", effects, m.effects)
 	}
 
-	if n := db.Count(t, "inbox"); n != len(m.processed) {
+	// The letter of a refused event has a record too, which is never processed.
+	if n := db.Int(t, "SELECT count(processed_at) FROM "+db.Inbox()); n != len(m.processed) {
 		t.Errorf("%d events in the inbox, %d in the model", n, len(m.processed))
 	}
 
