@@ -113,7 +113,7 @@ func TestTransactionBeforeTheInbox(t *testing.T) {
 
 			_, err := handler(message.NewMessage("1", nil))
 			require.ErrorNames(t, err, "ib.DB()", "after ib.Middleware")
-			require.Equal(t, "records", db.Count(t, "inbox"), 0)
+			require.Equal(t, "processed records", db.Int(t, "SELECT count(processed_at) FROM "+db.Inbox()), 0) // a letter has a record too
 			require.Equal(t, "movements", db.Int(t, r.sql(movements)), 0)
 			log.RequireWarnings(t, outerTxWarning)
 		})

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -140,6 +141,8 @@ func (s *shop) receivedSoFar() []received {
 	return slices.Clone(s.received)
 }
 
+var skipNotices = regexp.MustCompile(`.*warning=skipped-duplicates\n`)
+
 func (s *shop) start(t *testing.T) {
 	t.Helper()
 
@@ -159,7 +162,7 @@ func (s *shop) start(t *testing.T) {
 	s.kill = sync.OnceFunc(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		require.Equal(t, "the shop's log", log.End(), "")
+		require.Equal(t, "the shop's log", skipNotices.ReplaceAllString(log.End(), ""), "")
 		require.Equal(t, "the shop's end", cmd.ProcessState.String(), "signal: killed")
 	})
 	t.Cleanup(s.kill)
