@@ -29,6 +29,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -50,6 +51,8 @@ type config struct {
 }
 
 func main() {
+	slog.SetLogLoggerLevel(slog.LevelWarn) // the report counts the duplicates, which the inbox would log too
+
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer cancel()
 
