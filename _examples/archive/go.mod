@@ -5,8 +5,8 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270109021128-5ac67c94593e
-	github.com/watermill-inbox/inbox/archive v0.0.0-20270109021128-5ac67c94593e
+	github.com/watermill-inbox/inbox v0.0.0-20270109025622-1871948454d7
+	github.com/watermill-inbox/inbox/archive v0.0.0-20270109025622-1871948454d7
 	gocloud.dev v0.51.0
 )
 
