@@ -39,8 +39,7 @@ func TestAfterCommit(t *testing.T) {
 		}
 
 		for range 2 {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "order", ran, []string{"first", "second", "third"})
 		}
 	})
@@ -72,7 +71,7 @@ func TestAfterCommit(t *testing.T) {
 			inbox.AfterCommit(ctx, func(context.Context) { ran = append(ran, name) })
 		}
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			ctx := msg.Context()
 			register(ctx, "before")
 
@@ -91,7 +90,6 @@ func TestAfterCommit(t *testing.T) {
 
 			return nil, nil
 		}, delivery("e1"))
-		require.OK(t, err)
 		require.Equal(t, "ran", ran, []string{"before", "inside", "after"})
 	})
 
@@ -101,7 +99,7 @@ func TestAfterCommit(t *testing.T) {
 
 		var handlers context.Context
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			handlers = msg.Context()
 			require.Equal(t, "nil function", inbox.AfterCommit(handlers, nil), false)
 			inbox.AfterCommit(handlers, func(ctx context.Context) {
@@ -110,7 +108,6 @@ func TestAfterCommit(t *testing.T) {
 
 			return nil, nil
 		}, delivery("e1"))
-		require.OK(t, err)
 		require.Equal(t, "after the handler", inbox.AfterCommit(handlers, nothing), false)
 	})
 
@@ -120,12 +117,11 @@ func TestAfterCommit(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.WithValue(context.Background(), key{}, "value"))
 		defer cancel()
 
-		msg := delivery("e1")
-		msg.SetContext(ctx)
+		msg := deliveryWith(ctx, "e1")
 
 		ran := false
 
-		_, err := deliver(newInbox(t, db, inbox.WithTxTimeout(require.Patience)), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db, inbox.WithTxTimeout(require.Patience)), func(msg *message.Message) ([]*message.Message, error) {
 			inbox.AfterCommit(msg.Context(), func(ctx context.Context) {
 				ran = true
 
@@ -143,7 +139,6 @@ func TestAfterCommit(t *testing.T) {
 
 			return nil, nil
 		}, msg)
-		require.OK(t, err)
 		require.Equal(t, "ran", ran, true)
 	})
 
@@ -158,8 +153,7 @@ func TestAfterCommit(t *testing.T) {
 			return w.handle(msg)
 		}
 
-		outputs, err := deliver(newInbox(t, db), registering, delivery("e1"))
-		require.OK(t, err)
+		outputs := deliverOK(t, newInbox(t, db), registering, delivery("e1"))
 		require.Equal(t, "functions that ran", ran, 2)
 		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")

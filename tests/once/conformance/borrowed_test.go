@@ -72,8 +72,7 @@ func TestBorrowedMessage(t *testing.T) {
 			return nil, nil
 		}
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 		w.requireRuns(t, 2)
 		db.RequireOnce(t, "e1")
 	})
@@ -90,11 +89,9 @@ func TestBorrowedMessage(t *testing.T) {
 
 		msg := delivery("e1")
 
-		first, err := deliver(ib, w.handle, msg)
-		require.OK(t, err)
+		first := deliverOK(t, ib, w.handle, msg)
 
-		again, err := deliver(ib, w.handle, msg)
-		require.OK(t, err)
+		again := deliverOK(t, ib, w.handle, msg)
 
 		want := message.NewMessage("changed", []byte("changed"))
 		want.Metadata.Set("changed", "yes")
@@ -138,18 +135,16 @@ func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 		logger := fixture.NewLog()
 		ib, w := newInbox(t, db, inbox.WithLogger(logger)), newWorker(db)
 
-		_, err := deliver(ib, middleware.InstantAck(w.handle), delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, middleware.InstantAck(w.handle), delivery("e1"))
 		require.Equal(t, "warnings", len(logger.Warnings("early-ack")), 0)
 
 		for _, id := range []string{"e2", "e3"} {
 			original := delivery(id)
-			_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
+			deliverOK(t, ib, func(msg *message.Message) ([]*message.Message, error) {
 				original.Ack()
 
 				return w.handle(msg)
 			}, original)
-			require.OK(t, err)
 		}
 
 		require.Equal(t, "warnings", len(logger.Warnings("early-ack")), 1)
@@ -172,8 +167,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 		}
 
 		for _, id := range []string{"e1", "e2"} {
-			outputs, err := deliver(ib, split, delivery(id))
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, split, delivery(id))
 			require.Equal(t, "outputs", len(outputs), 2)
 		}
 
@@ -183,8 +177,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 			msg := delivery(id)
 			msg.Metadata.Set("event_id", id)
 
-			outputs, err := deliver(ib, split, msg)
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, split, msg)
 			require.Equal(t, "outputs", len(outputs), 2)
 		}
 

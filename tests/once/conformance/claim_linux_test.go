@@ -78,8 +78,7 @@ func TestClaimCost(t *testing.T) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for range 3 {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 		}
 
 		w.requireRuns(t, 1)
@@ -91,8 +90,7 @@ func TestClaimCost(t *testing.T) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for _, id := range []string{"e1", "e1", "e2", "e2"} {
-			_, err := deliver(ib, w.handle, delivery(id))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery(id))
 			require.OK(t, db.PingContext(context.Background()))
 		}
 
@@ -105,8 +103,7 @@ func TestClaimCost(t *testing.T) {
 		failure := failing(db, errors.New("failed"))
 
 		for range 3 {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 
 			_, _ = deliver(ib, failure.handle, delivery("e2"))
 		}

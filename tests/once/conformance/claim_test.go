@@ -21,8 +21,7 @@ func TestClaim(t *testing.T) {
 		ib, w := newInbox(t, db), newWorker(db)
 
 		for range 3 {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 		}
 
 		w.requireRuns(t, 1)
@@ -37,8 +36,7 @@ func TestClaim(t *testing.T) {
 		msg.Metadata.Set("event_source", "shop")
 		msg.Metadata.Set("event_type", "OrderPlaced")
 
-		_, err := deliver(ib, newWorker(db).handle, msg)
-		require.OK(t, err)
+		deliverOK(t, ib, newWorker(db).handle, msg)
 
 		require.Equal(t, "matching rows", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")+` WHERE consumer = 'billing'
 			AND source = 'shop' AND event_id = 'e1' AND event_type = 'OrderPlaced'
@@ -46,7 +44,7 @@ func TestClaim(t *testing.T) {
 
 		var received, processed time.Time
 
-		err = db.QueryRowContext(t.Context(), "SELECT received_at, processed_at FROM "+db.Table("inbox")).Scan(&received, &processed)
+		err := db.QueryRowContext(t.Context(), "SELECT received_at, processed_at FROM "+db.Table("inbox")).Scan(&received, &processed)
 		require.OK(t, err)
 
 		for _, at := range []time.Time{received, processed} {
@@ -88,8 +86,7 @@ func TestClaim(t *testing.T) {
 				msg := delivery("e1")
 				msg.Metadata.Set("event_source", source)
 
-				_, err := deliver(ib, h, msg)
-				require.OK(t, err)
+				deliverOK(t, ib, h, msg)
 			}
 		}
 
@@ -120,8 +117,7 @@ func TestClaim(t *testing.T) {
 		w := newWorker(db)
 
 		for range 2 { // the second one is as after a restart
-			_, err := deliver(newInbox(t, db), w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, newInbox(t, db), w.handle, delivery("e1"))
 		}
 
 		db.RequireOnce(t, "e1")
@@ -133,8 +129,7 @@ func TestClaim(t *testing.T) {
 			ib, w := newInbox(t, db), newWorker(db)
 
 			for _, id := range before {
-				_, err := deliver(ib, w.handle, delivery(id))
-				require.OK(t, err)
+				deliverOK(t, ib, w.handle, delivery(id))
 			}
 
 			db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" RENAME TO away")
@@ -145,8 +140,7 @@ func TestClaim(t *testing.T) {
 			db.Exec(t, "ALTER TABLE "+db.Table("away")+" RENAME TO inbox")
 
 			for range 2 {
-				_, err = deliver(ib, w.handle, delivery("e1"))
-				require.OK(t, err)
+				deliverOK(t, ib, w.handle, delivery("e1"))
 			}
 
 			db.RequireOnce(t, "e0", "e1")
@@ -162,8 +156,7 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 		t.Helper()
 		sent()
 
-		_, err := deliver(ib, returning(db, outputs...).handle, delivery(id))
-		require.OK(t, err)
+		deliverOK(t, ib, returning(db, outputs...).handle, delivery(id))
 
 		got := sent()
 		require.Equal(t, "number of statements "+strings.Join(got, "; "), len(got), len(want))
@@ -175,8 +168,7 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 		}
 	}
 
-	_, err := deliver(ib, newWorker(db).handle, delivery("prepares"))
-	require.OK(t, err)
+	deliverOK(t, ib, newWorker(db).handle, delivery("prepares"))
 
 	handling := []string{"BEGIN", "INSERT INTO " + db.Table("inbox") + " ", db.InsertEffect()}
 	storing := []string{"INSERT INTO " + db.Table("inbox_outputs") + " "}
@@ -201,10 +193,7 @@ func testDuplicateTakesNoXID(t *testing.T, db *testdb.DB) {
 	t.Helper()
 
 	ib, w := newInbox(t, db), newWorker(db)
-	handle := func(id string) {
-		_, err := deliver(ib, w.handle, delivery(id))
-		require.OK(t, err)
-	}
+	handle := func(id string) { deliverOK(t, ib, w.handle, delivery(id)) }
 	next := func() int { return db.Int(t, "SELECT txid_snapshot_xmax(txid_current_snapshot())") }
 
 	handle("x1")

@@ -11,29 +11,22 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // deliverTogether delivers an event n times at once, and returns the errors.
 func deliverTogether(n int, ib *inbox.Inbox, h message.HandlerFunc, id string) error {
-	var (
-		all   sync.WaitGroup
-		begin = make(chan struct{})
-		errs  = make([]error, n)
-	)
+	var ready sync.WaitGroup
 
-	for i := range n {
-		all.Go(func() {
-			<-begin
+	ready.Add(n)
 
-			_, errs[i] = deliver(ib, h, delivery(id))
-		})
-	}
+	return running.Concurrently(n, func(int) error {
+		ready.Done()
+		ready.Wait()
 
-	close(begin)
-	all.Wait()
-
-	return errors.Join(errs...)
+		return errorOf(deliver(ib, h, delivery(id)))
+	})
 }
 
 // awaitClaim returns when n claims have been sent and not answered. With _txlock=immediate, a claim already waits in its BEGIN.
@@ -52,6 +45,8 @@ type gate struct {
 	*worker
 	entered chan struct{}
 	leave   chan error
+	done    <-chan result
+	outputs []*message.Message // what the handler returns
 }
 
 func newGate(db *testdb.DB) *gate {
@@ -59,10 +54,27 @@ func newGate(db *testdb.DB) *gate {
 	g.then = func(int, *message.Message) ([]*message.Message, error) {
 		g.entered <- struct{}{}
 
-		return nil, <-g.leave
+		return g.outputs, <-g.leave
 	}
 
 	return g
+}
+
+// enter delivers the event e1, and returns when the handler waits.
+func (g *gate) enter(t testing.TB, ib *inbox.Inbox) {
+	t.Helper()
+
+	g.done = deliverAsync(ib, g.handle, delivery("e1"))
+	require.Await(t, "the first handler", g.entered)
+}
+
+// finish lets the handler return err, and returns the middleware's error.
+func (g *gate) finish(t testing.TB, err error) error {
+	t.Helper()
+
+	g.leave <- err
+
+	return require.Await(t, "the first delivery", g.done).err
 }
 
 func TestConcurrentDuplicates(t *testing.T) {
@@ -80,16 +92,13 @@ func TestConcurrentDuplicates(t *testing.T) {
 		db, spy := spied(t, db)
 		ib, first, second := newInbox(t, db), newGate(db), newWorker(db)
 
-		firstDone := deliverAsync(ib, first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, ib)
 
 		secondDone := deliverAsync(ib, second.handle, delivery("e1"))
 		awaitClaim(t, db, spy, 1)
 		require.Equal(t, "deliveries that ended", len(secondDone), 0)
 
-		first.leave <- nil
-
-		require.OK(t, require.Await(t, "the first", firstDone).err)
+		require.OK(t, first.finish(t, nil))
 		require.OK(t, require.Await(t, "the second", secondDone).err)
 		second.requireRuns(t, 0)
 		db.RequireOnce(t, "e1")
@@ -100,15 +109,12 @@ func TestConcurrentDuplicates(t *testing.T) {
 		ib, first, second := newInbox(t, db), newGate(db), newWorker(db)
 		failure := errors.New("failed")
 
-		firstDone := deliverAsync(ib, first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, ib)
 
 		secondDone := deliverAsync(ib, second.handle, delivery("e1"))
 		awaitClaim(t, db, spy, 1)
 
-		first.leave <- failure
-
-		require.ErrorIs(t, require.Await(t, "the first", firstDone).err, failure)
+		require.ErrorIs(t, first.finish(t, failure), failure)
 		require.OK(t, require.Await(t, "the second", secondDone).err)
 		second.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
@@ -118,17 +124,14 @@ func TestConcurrentDuplicates(t *testing.T) {
 		db, spy := spied(t, db)
 		first, second := newGate(db), newWorker(db)
 
-		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, newInbox(t, db))
 
 		other := db.NewUnmigrated(t, fixture.Consumer(billing))
 
 		secondDone := deliverAsync(other, second.handle, delivery("e1"))
 		awaitClaim(t, db, spy, 1)
 
-		first.leave <- nil
-
-		require.OK(t, require.Await(t, "the first", firstDone).err)
+		require.OK(t, first.finish(t, nil))
 		require.OK(t, require.Await(t, "the second", secondDone).err)
 		db.RequireOnce(t, "e1")
 	})
@@ -136,14 +139,11 @@ func TestConcurrentDuplicates(t *testing.T) {
 	testdb.ForEach(t, testdb.Servers, "another event does not wait", func(t *testing.T, db *testdb.DB) {
 		ib, first, second := newInbox(t, db), newGate(db), newWorker(db)
 
-		firstDone := deliverAsync(ib, first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, ib)
 
 		require.OK(t, require.Await(t, "the second", deliverAsync(ib, second.handle, delivery("e2"))).err)
 
-		first.leave <- nil
-
-		require.OK(t, require.Await(t, "the first", firstDone).err)
+		require.OK(t, first.finish(t, nil))
 		db.RequireOnce(t, "e1", "e2")
 	})
 
@@ -164,15 +164,12 @@ func TestConcurrentDuplicates(t *testing.T) {
 			ib := newInbox(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: level}))
 			first, second := newGate(db), newWorker(db)
 
-			firstDone := deliverAsync(ib, first.handle, delivery("e1"))
-			require.Await(t, "the first handler", first.entered)
+			first.enter(t, ib)
 
 			secondDone := deliverAsync(ib, second.handle, delivery("e1"))
 			awaitClaim(t, db, spy, 1)
 
-			first.leave <- nil
-
-			require.OK(t, require.Await(t, "the first", firstDone).err)
+			require.OK(t, first.finish(t, nil))
 			require.OK(t, require.Await(t, "the second", secondDone).err)
 			second.requireRuns(t, 0)
 			db.RequireOnce(t, "e1")

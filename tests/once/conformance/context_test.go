@@ -15,7 +15,7 @@ func TestContext(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "has the transaction, the same one with sqlx around it, and the event", func(t *testing.T, db *testdb.DB) {
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			tx, ok := inbox.TxFromContext(msg.Context())
 			require.Equal(t, "has a transaction", ok, true)
 
@@ -29,13 +29,12 @@ func TestContext(t *testing.T) {
 
 			return nil, nil
 		}, &message.Message{UUID: "e1", Metadata: message.Metadata{"event_source": "shop", "event_type": "OrderPlaced"}})
-		require.OK(t, err)
 	})
 
 	testdb.ForEach(t, testdb.All, "sqlx binds names for the engine", func(t *testing.T, db *testdb.DB) {
 		type row struct{ Event, Note string }
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.SqlxTxFromContext(msg.Context())
 
 			_, err := tx.NamedExecContext(msg.Context(), "INSERT INTO "+db.Table("effects")+" (event, note) VALUES (:event, :note)",
@@ -58,7 +57,6 @@ func TestContext(t *testing.T) {
 
 			return nil, nil
 		}, delivery("e1"))
-		require.OK(t, err)
 		db.RequireOnce(t, "e1", "e2")
 	})
 
@@ -66,13 +64,11 @@ func TestContext(t *testing.T) {
 		requireNone := func(ctx context.Context) {
 			t.Helper()
 
-			if tx, ok := inbox.TxFromContext(ctx); ok || tx != nil {
-				t.Error("has a transaction")
-			}
+			tx, ok := inbox.TxFromContext(ctx)
+			require.Equal(t, "has a transaction", ok || tx != nil, false)
 
-			if tx, ok := inbox.SqlxTxFromContext(ctx); ok || tx != nil {
-				t.Error("has a sqlx transaction")
-			}
+			sqlxTx, ok := inbox.SqlxTxFromContext(ctx)
+			require.Equal(t, "has a sqlx transaction", ok || sqlxTx != nil, false)
 		}
 
 		requireNone(context.Background())
@@ -83,12 +79,11 @@ func TestContext(t *testing.T) {
 
 		var handlers context.Context
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			handlers = msg.Context()
 
 			return nil, nil
 		}, delivery("e1"))
-		require.OK(t, err)
 		requireNone(handlers)
 	})
 
@@ -107,11 +102,9 @@ func TestContext(t *testing.T) {
 		}
 
 		for range 2 {
-			msg := delivery("e1")
-			msg.SetContext(context.WithValue(context.Background(), key{}, "value"))
+			msg := deliveryWith(context.WithValue(context.Background(), key{}, "value"), "e1")
 
-			_, err := deliver(ib, inside, msg)
-			require.OK(t, err)
+			deliverOK(t, ib, inside, msg)
 		}
 
 		db.RequireOnce(t, "e1")

@@ -2,7 +2,6 @@ package conformance_test
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -28,8 +28,22 @@ func delivery(id string) *message.Message {
 	return message.NewMessage(id, message.Payload("payload of "+id))
 }
 
+func deliveryWith(ctx context.Context, id string) *message.Message {
+	return message.NewMessageWithContext(ctx, id, delivery(id).Payload)
+}
+
 func deliver(ib *inbox.Inbox, h message.HandlerFunc, msg *message.Message) ([]*message.Message, error) {
 	return ib.Middleware(h)(msg)
+}
+
+// deliverOK is deliver for a delivery that must succeed.
+func deliverOK(t testing.TB, ib *inbox.Inbox, h message.HandlerFunc, msg *message.Message) []*message.Message {
+	t.Helper()
+
+	outputs, err := deliver(ib, h, msg)
+	require.OK(t, err)
+
+	return outputs
 }
 
 type result struct {
@@ -44,14 +58,11 @@ func deliverAsync(ib *inbox.Inbox, h message.HandlerFunc, msg *message.Message) 
 
 // deliverTo is deliverAsync for a handler that is already behind its middleware.
 func deliverTo(h message.HandlerFunc, msg *message.Message) <-chan result {
-	done := make(chan result, 1)
-
-	go func() {
+	return running.Go(func() result {
 		outputs, err := h(msg)
-		done <- result{outputs, err}
-	}()
 
-	return done
+		return result{outputs, err}
+	})
 }
 
 // effect writes a row for the event, with the inbox's transaction.
@@ -62,12 +73,13 @@ func effect(db *testdb.DB, ctx context.Context) error {
 }
 
 func effectNamed(db *testdb.DB, ctx context.Context, name string) error {
-	tx, ok := inbox.TxFromContext(ctx)
-	if !ok {
-		return errors.New("the handler has no transaction")
-	}
+	return db.WriteEffectInTx(context.WithoutCancel(ctx), name)
+}
 
-	return db.WriteEffect(context.WithoutCancel(ctx), tx, name)
+func execInTx(ctx context.Context, statement string) error {
+	tx, _ := inbox.TxFromContext(ctx)
+
+	return errorOf(tx.ExecContext(ctx, statement))
 }
 
 // worker is a handler that counts its runs, writes its effect, and then returns what the test has set for that run.

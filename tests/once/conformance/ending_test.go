@@ -153,9 +153,7 @@ func TestWriteAfterARollbackThatOutlastsTheTimeOfTheTransaction(t *testing.T) {
 
 		for range 20 {
 			_, err := deliver(ib, w.handle, delivery("e1"))
-			if err == nil {
-				t.Fatal("it is acked")
-			}
+			require.Equal(t, "it is acked", err == nil, false)
 		}
 
 		db.RequireOnce(t)

@@ -41,8 +41,7 @@ func TestFailure(t *testing.T) {
 		requireRecorded(t, db, 0)
 
 		for range 2 {
-			_, err = deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 		}
 
 		w.requireRuns(t, 2)
@@ -96,8 +95,7 @@ func TestFailure(t *testing.T) {
 		db.RequireOnce(t)
 		requireRecorded(t, db, 0)
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 		db.RequireOnce(t, "e1")
 	})
 
@@ -117,8 +115,7 @@ func TestFailure(t *testing.T) {
 		requireIdle(t, db)
 		requireRecorded(t, db, 0)
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 		db.RequireOnce(t, "e1")
 	})
 
@@ -134,8 +131,7 @@ func TestFailure(t *testing.T) {
 		deliverAsync(ib, w.handle, msg)
 		require.Await(t, "the nack", msg.Nacked())
 
-		outputs, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 		require.Equal(t, "outputs", len(outputs), 1)
 		db.RequireOnce(t, "e1")
 	})
@@ -152,23 +148,20 @@ func TestFailure(t *testing.T) {
 			"failure": failing(db, errors.New("failed")).handle,
 			"panic":   func(*message.Message) ([]*message.Message, error) { panic("oops") },
 		} {
-			msg := delivery(id)
-			msg.SetContext(ctx)
+			msg := deliveryWith(ctx, id)
 			recovered(func() { _, _ = deliver(ib, h, msg) })
 
-			if msg.Context() != ctx {
-				t.Errorf("%s: the message has another context", id)
-			}
+			require.Equal(t, id+": the message has its own context", msg.Context() == ctx, true)
 
 			require.OK(t, msg.Context().Err())
 		}
 	})
 
 	testdb.ForEach(t, testdb.All, "a context that was cancelled before does not stop the transaction", func(t *testing.T, db *testdb.DB) {
-		msg := delivery("e1")
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
-		msg.SetContext(ctx)
+
+		msg := deliveryWith(ctx, "e1")
 
 		w := newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -177,18 +170,17 @@ func TestFailure(t *testing.T) {
 			return message.Messages{delivery("o1")}, nil
 		}
 
-		outputs, err := deliver(newInbox(t, db), w.handle, msg)
-		require.OK(t, err)
+		outputs := deliverOK(t, newInbox(t, db), w.handle, msg)
 		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")
 	})
 
 	testdb.ForEach(t, testdb.All, "a context that is cancelled meanwhile does not end the transaction", func(t *testing.T, db *testdb.DB) {
-		msg := delivery("e1")
 		ctx, cancel := context.WithCancel(context.Background())
 
 		defer cancel()
-		msg.SetContext(ctx)
+
+		msg := deliveryWith(ctx, "e1")
 
 		h := func(msg *message.Message) ([]*message.Message, error) {
 			if err := effect(db, msg.Context()); err != nil {
@@ -212,8 +204,7 @@ func TestFailure(t *testing.T) {
 		_, err := deliver(ib, h, msg)
 		require.ErrorIs(t, err, context.Canceled)
 
-		_, err = deliver(ib, h, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, h, delivery("e1"))
 		db.RequireOnce(t, "e1", "after")
 	})
 
@@ -254,20 +245,11 @@ func TestFailure(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "handler that always loses its connection fails soon", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			tx, _ := inbox.TxFromContext(msg.Context())
-			_, err := tx.ExecContext(msg.Context(), "SELECT pg_terminate_backend(pg_backend_pid())")
-
-			return nil, err
+			return nil, execInTx(msg.Context(), "SELECT pg_terminate_backend(pg_backend_pid())")
 		}
 
-		failed := make(chan error, 1)
-
-		go func() {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			failed <- err
-		}()
-
-		require.Equal(t, "it fails", require.Await(t, "the message", failed) != nil, true)
+		failed := deliverAsync(ib, w.handle, delivery("e1"))
+		require.Equal(t, "it fails", require.Await(t, "the message", failed).err != nil, true)
 		db.RequireOnce(t)
 	})
 }
@@ -290,15 +272,13 @@ func TestSkip(t *testing.T) {
 				return message.Messages{delivery("kept")}, nil
 			}
 
-			outputs, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "outputs", len(outputs), 0)
 			requireRecorded(t, db, 0)
 			requireStoredOutputs(t, db, 0)
 			db.RequireOnce(t)
 
-			outputs, err = deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			outputs = deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "outputs", running.UUIDs(outputs), []string{"kept"})
 			db.RequireOnce(t, "e1")
 		})

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -12,6 +13,16 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
+
+// forget reports whether the inbox knew the event that it has forgotten.
+func forget(t testing.TB, ib *inbox.Inbox, ev inbox.Event) (known bool) {
+	t.Helper()
+
+	known, err := ib.Forget(t.Context(), ev)
+	require.OK(t, err)
+
+	return known
+}
 
 func TestForget(t *testing.T) {
 	t.Parallel()
@@ -24,14 +35,11 @@ func TestForget(t *testing.T) {
 
 		for _, want := range []string{"first", "second"} {
 			for range 2 {
-				outputs, err := deliver(ib, w.handle, delivery("e1"))
-				require.OK(t, err)
+				outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 				require.Equal(t, "outputs", running.UUIDs(outputs), []string{want})
 			}
 
-			known, err := ib.Forget(context.Background(), inbox.Event{Consumer: billing, ID: "e1"})
-			require.OK(t, err)
-			require.Equal(t, "known", known, true)
+			require.Equal(t, "known", forget(t, ib, inbox.Event{Consumer: billing, ID: "e1"}), true)
 			requireRecorded(t, db, 0)
 			requireStoredOutputs(t, db, 0)
 		}
@@ -42,8 +50,7 @@ func TestForget(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "returns false for an unknown event, and does not affect others", func(t *testing.T, db *testdb.DB) {
 		ib, w := newInbox(t, db), returning(db, delivery("o1"))
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 
 		for _, ev := range []inbox.Event{
 			{Consumer: billing, ID: "e2"},
@@ -51,9 +58,7 @@ func TestForget(t *testing.T) {
 			{Consumer: billing, Source: "shop", ID: "e1"},
 			{Consumer: billing, ID: "e1", Time: time.Now()}, // as with WithEventTime
 		} {
-			known, err := ib.Forget(context.Background(), ev)
-			require.OK(t, err)
-			require.Equal(t, "known", known, false)
+			require.Equal(t, "known", forget(t, ib, ev), false)
 		}
 
 		requireRecorded(t, db, 1)
@@ -63,19 +68,16 @@ func TestForget(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "accepts the event that EventFromContext returns", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.UnixMilli(1_700_000_000_000), true }))
 
-		for _, id := range append([]string{newUUID()}, oddIDs...) {
+		for _, id := range append([]string{watermill.NewUUID()}, oddIDs...) {
 			var seen inbox.Event
 
-			_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
+			deliverOK(t, ib, func(msg *message.Message) ([]*message.Message, error) {
 				seen, _ = inbox.EventFromContext(msg.Context())
 
 				return nil, nil
 			}, delivery(id))
-			require.OK(t, err)
 
-			known, err := ib.Forget(context.Background(), seen)
-			require.OK(t, err)
-			require.Equal(t, "known", known, true)
+			require.Equal(t, "known", forget(t, ib, seen), true)
 		}
 
 		requireRecorded(t, db, 0)

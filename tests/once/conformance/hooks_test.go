@@ -67,8 +67,7 @@ func TestHooks(t *testing.T) {
 			}[run]()
 		}
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 		require.Equal(t, "retries", states, []string{"e1 40001", "e1 40P01"})
 	})
 
@@ -89,10 +88,10 @@ func TestHooks(t *testing.T) {
 		w := failing(db, errors.New("failed"))
 
 		for range 4 { // failed, processed, a duplicate found by its claim, a duplicate found by a lookup
-			msg := delivery("e1")
 			ctx, cancel := context.WithCancel(context.Background())
 			cancel()
-			msg.SetContext(ctx)
+
+			msg := deliveryWith(ctx, "e1")
 
 			_, _ = deliver(ib, w.handle, msg)
 		}
@@ -114,8 +113,7 @@ func TestHooks(t *testing.T) {
 			require.ErrorNames(t, err, "failed")
 
 			for range 2 {
-				_, err = deliver(ib, w.handle, delivery(id))
-				require.OK(t, err)
+				deliverOK(t, ib, w.handle, delivery(id))
 			}
 
 			value := recovered(func() {

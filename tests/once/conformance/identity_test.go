@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -17,12 +18,11 @@ import (
 func identified(t testing.TB, ib *inbox.Inbox, msg *message.Message) (ev inbox.Event) {
 	t.Helper()
 
-	_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
+	deliverOK(t, ib, func(msg *message.Message) ([]*message.Message, error) {
 		ev, _ = inbox.EventFromContext(msg.Context())
 
 		return nil, inbox.ErrSkip
 	}, msg)
-	require.OK(t, err)
 
 	return ev
 }
@@ -116,8 +116,7 @@ func TestIdentity(t *testing.T) {
 				msg := delivery("")
 				msg.Metadata.Set("ce-id", id)
 
-				_, err := deliver(ib, w.handle, msg)
-				require.OK(t, err)
+				deliverOK(t, ib, w.handle, msg)
 			}
 		}
 
@@ -185,11 +184,10 @@ func TestIdentity(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "the stored key is KeyOf the event", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
-		for _, id := range []string{uuidv7, ulid, "order-1", newUUID()} {
+		for _, id := range []string{uuidv7, ulid, "order-1", watermill.NewUUID()} {
 			ev := identified(t, ib, delivery(id))
 
-			_, err := deliver(ib, newWorker(db).handle, delivery(id))
-			require.OK(t, err)
+			deliverOK(t, ib, newWorker(db).handle, delivery(id))
 
 			var arg any = inbox.KeyOf(ev).String()
 			if db.Engine.Dialect != inbox.Postgres {
@@ -209,8 +207,7 @@ func TestIdentity(t *testing.T) {
 		}
 
 		for _, when := range []time.Time{stamp, stamp.Add(time.Microsecond), stamp.Local(), stamp.Add(time.Millisecond)} {
-			_, err := deliver(at(when), w.handle, delivery("order-1"))
-			require.OK(t, err)
+			deliverOK(t, at(when), w.handle, delivery("order-1"))
 		}
 
 		w.requireRuns(t, 2)

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/poison"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -29,9 +30,7 @@ func TestAMessageThatIsTakenBackWhileItWaitsForThePoolIsNotAcked(t *testing.T) {
 	takeBack(ordering.ErrTakenBack)
 
 	require.OK(t, fixture.Handle(occupying, delivery("e1"), func(context.Context) error {
-		done := make(chan error, 1)
-
-		go func() { done <- fixture.Handle(waiting, msg, func(context.Context) error { return nil }) }()
+		done := running.Go(func() error { return fixture.Handle(waiting, msg, func(context.Context) error { return nil }) })
 
 		require.ErrorNames(t, require.Await(t, "the waiting message", done), "a transaction for")
 

@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -22,21 +24,13 @@ func TestInTx(t *testing.T) {
 	handle := func(t *testing.T, db *testdb.DB, fn func(ctx context.Context) error) error {
 		t.Helper()
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
-			return nil, fn(msg.Context())
-		}, delivery("e1"))
-
-		return err
+		return fixture.Handle(newInbox(t, db), delivery("e1"), fn)
 	}
 
 	// writing returns a function for InTx that writes an effect and returns err.
 	writing := func(db *testdb.DB, name string, err error) func(tx *sql.Tx) error {
 		return func(tx *sql.Tx) error {
-			if _, err := tx.ExecContext(context.Background(), db.InsertEffect(), name); err != nil {
-				return err
-			}
-
-			return err
+			return cmp.Or(db.WriteEffect(context.Background(), tx, name), err)
 		}
 	}
 
@@ -140,24 +134,20 @@ func TestInTx(t *testing.T) {
 
 			return nil
 		})
-		if err == nil {
-			t.Error("a message was acked with something half-written")
-		}
+		require.Equal(t, "acked with something half-written", err == nil, false)
 
 		db.RequireOnce(t)
 	})
 
 	testdb.ForEach(t, testdb.All, "continues when the message's context is cancelled", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
-		msg := delivery("e1")
-		msg.SetContext(ctx)
+		msg := deliveryWith(ctx, "e1")
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			cancel()
 
 			return nil, inbox.InTx(msg.Context(), writing(db, "inside", nil))
 		}, msg)
-		require.OK(t, err)
 		db.RequireOnce(t, "inside")
 	})
 

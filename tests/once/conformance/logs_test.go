@@ -39,9 +39,7 @@ func TestSecrets(t *testing.T) {
 
 			recovered(func() { _, err = deliver(ib, h, msg) })
 
-			if err != nil && strings.Contains(err.Error(), secret) {
-				t.Errorf("%s: error %v", what, err)
-			}
+			require.Lacks(t, fmt.Sprint(what, ": ", err), secret)
 		}
 
 		for _, output := range [][]*message.Message{nil, {confidential("o1")}, {confidential("o1"), nil}} {
@@ -101,9 +99,7 @@ func TestSecrets(t *testing.T) {
 			for _, entry := range level {
 				entries++
 
-				if text := fmt.Sprintf("%s %v %+v", entry.Msg, entry.Err, entry.Fields); strings.Contains(text, secret) {
-					t.Errorf("logged: %s", text)
-				}
+				require.Lacks(t, fmt.Sprintf("%s %v %+v", entry.Msg, entry.Err, entry.Fields), secret)
 			}
 		}
 
@@ -118,8 +114,7 @@ func TestSecrets(t *testing.T) {
 		hostile := "e1\n2026-01-01 level=error " + strings.Repeat("x", 100_000)
 
 		for range 2 {
-			_, err := deliver(ib, newWorker(db).handle, delivery(hostile))
-			require.OK(t, err)
+			deliverOK(t, ib, newWorker(db).handle, delivery(hostile))
 		}
 
 		_, err := deliver(ib, failing(db, nil).handle, &message.Message{UUID: "", Metadata: message.Metadata{hostile: "v"}})
@@ -142,8 +137,6 @@ func TestSecrets(t *testing.T) {
 			}
 		}
 
-		if !found {
-			t.Error("no log entry names the event")
-		}
+		require.Equal(t, "a log entry names the event", found, true)
 	})
 }

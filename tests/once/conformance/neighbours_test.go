@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +44,7 @@ func TestPartsOfAHandlerThatFail(t *testing.T) {
 			return n
 		}
 
-		_, err := deliver(newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
+		deliverOK(t, newInbox(t, db), func(msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
 			part := func(err error) error {
 				return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
@@ -67,7 +66,6 @@ func TestPartsOfAHandlerThatFail(t *testing.T) {
 
 			return nil, part(nil)
 		}, delivery("e1"))
-		require.OK(t, err)
 		require.Equal(t, "effects", db.Count(t, "effects"), 1)
 	})
 }
@@ -90,11 +88,7 @@ func TestTablesOnAHostThatServesThemToEverybody(t *testing.T) {
 
 		db.Exec(t, "GRANT ALL ON "+db.Table("effects")+" TO "+anon)
 
-		dsn, err := url.Parse(db.DSN)
-		require.OK(t, err)
-
-		dsn.User = url.User(anon)
-		everybody := reopen(t, db, dsn.String())
+		everybody := db.AsRole(t, anon)
 		require.Equal(t, "rows for everybody", everybody.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 0)
 		everybody.Exec(t, "DELETE FROM "+db.Table("inbox"))
 		requireRecorded(t, db, 2)
@@ -127,13 +121,9 @@ func TestMigrationsThatTakeLongerThanTheRoleMayWait(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "get done all the same", func(t *testing.T, db *testdb.DB) {
 		hasty := db.Hasty(t)
 
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		_, err = tx.ExecContext(t.Context(), "SELECT pg_advisory_xact_lock(6298859078355778429)") // as another migration does
-		require.OK(t, err)
+		tx := db.Hold(t, "SELECT pg_advisory_xact_lock(6298859078355778429)") // as another migration does
 
-		migrated := make(chan error, 1)
-		go func() { migrated <- newBare(t, hasty).Migrate(context.Background()) }()
+		migrated := running.Go(func() error { return newBare(t, hasty).Migrate(context.Background()) })
 
 		require.Eventually(t, "it has waited for longer", func() bool {
 			return db.Int(t, `SELECT count(*) FROM pg_stat_activity AS a JOIN pg_locks AS l USING (pid)

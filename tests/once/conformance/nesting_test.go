@@ -75,7 +75,8 @@ func TestNesting(t *testing.T) {
 		other := testdb.Open(t, db.Engine)
 		w := newWorker(db)
 		again := newInbox(t, db).Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			require.Equal(t, "event", eventOf(msg), inbox.Event{Consumer: billing, ID: "e1"})
+			ev, _ := inbox.EventFromContext(msg.Context())
+			require.Equal(t, "event", ev, inbox.Event{Consumer: billing, ID: "e1"})
 
 			return nil, nil
 		})
@@ -102,10 +103,7 @@ func TestNesting(t *testing.T) {
 		failure := errors.New("failed")
 
 		_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
-			other := delivery("e2")
-			other.SetContext(msg.Context())
-
-			if _, err := deliver(ib, inner.handle, other); err != nil {
+			if _, err := deliver(ib, inner.handle, deliveryWith(msg.Context(), "e2")); err != nil {
 				return nil, err
 			}
 
@@ -114,10 +112,4 @@ func TestNesting(t *testing.T) {
 		require.ErrorIs(t, err, failure)
 		db.RequireOnce(t, "e2")
 	})
-}
-
-func eventOf(msg *message.Message) inbox.Event {
-	ev, _ := inbox.EventFromContext(msg.Context())
-
-	return ev
 }

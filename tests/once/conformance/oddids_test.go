@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -52,21 +53,14 @@ func TestOddIDs(t *testing.T) {
 					id, source, consumer := way(odd)
 					msg := &message.Message{UUID: id, Metadata: message.Metadata{"event_source": source, "consumer": consumer}}
 
-					_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
-						return nil, effectNamed(db, msg.Context(), fmt.Sprint(i))
-					}, msg)
+					err := fixture.Handle(ib, msg, func(ctx context.Context) error { return effectNamed(db, ctx, fmt.Sprint(i)) })
 					if err != nil {
 						t.Fatalf("%.40q: %v", odd, err)
 					}
 				}
 			}
 
-			var all []string
-			for i := range oddIDs {
-				all = append(all, fmt.Sprint(i))
-			}
-
-			db.RequireOnce(t, all...)
+			db.RequireOnce(t, running.Numbered("%d", len(oddIDs))...)
 			requireRecorded(t, db, len(oddIDs))
 			requirePrintable(t, db)
 		})
@@ -80,8 +74,7 @@ func TestOddIDs(t *testing.T) {
 				msg := delivery(fmt.Sprint(i))
 				msg.Metadata.Set("event_type", odd)
 
-				_, err := deliver(ib, w.handle, msg)
-				require.OK(t, err)
+				deliverOK(t, ib, w.handle, msg)
 			}
 		}
 
@@ -94,12 +87,11 @@ func TestOddIDs(t *testing.T) {
 
 		for _, parts := range [][3]string{{"a", "b", "c"}, {"ab", "", "c"}, {"a", "bc", "d"}, {"a", "", "bc"}, {"abc", "", "d"}, {"a", "b\x00", "c"}, {"a", "b", "\x00c"}} {
 			for range 2 {
-				_, err := deliver(newInbox(t, db, fixture.Consumer(parts[0])), func(*message.Message) ([]*message.Message, error) {
+				deliverOK(t, newInbox(t, db, fixture.Consumer(parts[0])), func(*message.Message) ([]*message.Message, error) {
 					w.runs.Add(1)
 
 					return nil, nil
 				}, &message.Message{UUID: parts[2], Metadata: message.Metadata{"event_source": parts[1]}})
-				require.OK(t, err)
 			}
 		}
 
@@ -111,10 +103,9 @@ func TestOddIDs(t *testing.T) {
 
 		for range 2 {
 			for i, odd := range oddIDs {
-				outputs, err := deliver(ib, func(*message.Message) ([]*message.Message, error) {
+				outputs := deliverOK(t, ib, func(*message.Message) ([]*message.Message, error) {
 					return message.Messages{delivery(fmt.Sprint(i))}, nil
 				}, delivery(odd))
-				require.OK(t, err)
 				require.Equal(t, "outputs", running.UUIDs(outputs), []string{fmt.Sprint(i)})
 			}
 		}

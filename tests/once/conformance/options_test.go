@@ -1,7 +1,6 @@
 package conformance_test
 
 import (
-	"context"
 	"database/sql"
 	"fmt"
 	"math"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
@@ -81,8 +79,7 @@ func TestOptions(t *testing.T) {
 		require.Equal(t, "consumer", ev.Consumer, "last")
 		require.Equal(t, "id", ev.ID, "x")
 
-		_, err := deliver(ib, newWorker(db).handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, newWorker(db).handle, delivery("e1"))
 	})
 
 	testdb.ForEach(t, testdb.Postgres, "WithTxOptions sets the isolation level that the handler runs at", func(t *testing.T, db *testdb.DB) {
@@ -91,7 +88,7 @@ func TestOptions(t *testing.T) {
 		} {
 			ib := newInbox(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: level}))
 
-			_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
+			deliverOK(t, ib, func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
 
 				var got string
@@ -101,7 +98,6 @@ func TestOptions(t *testing.T) {
 
 				return nil, nil
 			}, delivery(want))
-			require.OK(t, err)
 		}
 	})
 }
@@ -144,9 +140,7 @@ func TestConnections(t *testing.T) {
 				}
 			}
 
-			known, err := bare.Forget(context.Background(), inbox.Event{Consumer: billing, ID: "e1"})
-			require.OK(t, err)
-			require.Equal(t, "known", known, true)
+			require.Equal(t, "known", forget(t, bare, inbox.Event{Consumer: billing, ID: "e1"}), true)
 			db.RequireOnce(t, "e1", "e2")
 		})
 	}
@@ -169,16 +163,9 @@ func TestConnections(t *testing.T) {
 		db.SetMaxIdleConns(connections) // or one that is idle for a moment is closed, and a new one prepares again
 		ib := newInbox(t, db)
 
-		var all errgroup.Group
-		for i := range events {
-			all.Go(func() error {
-				_, err := deliver(ib, newWorker(db).handle, delivery(fmt.Sprint("e", i)))
-
-				return err
-			})
-		}
-
-		require.OK(t, all.Wait())
+		require.OK(t, running.Concurrently(events, func(i int) error {
+			return errorOf(deliver(ib, newWorker(db).handle, delivery(fmt.Sprint("e", i))))
+		}))
 
 		if prepared, most := spy.preparations(), connections*len(postgres.Engine{}.Prepared()); prepared > most {
 			t.Errorf("%d statements were prepared, more than %d", prepared, most)
@@ -192,9 +179,7 @@ func TestConnections(t *testing.T) {
 		requireWorks(t, db, ib, "e0")
 
 		before := spy.preparations()
-		if before == 0 {
-			t.Fatal("nothing was prepared")
-		}
+		require.Equal(t, "something was prepared", before > 0, true)
 
 		for i := range 10 {
 			requireWorks(t, db, ib, fmt.Sprint("e", i+1))

@@ -16,8 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func newUUID() string { return watermill.NewUUID() }
-
 // queueSchema returns watermill-sql's tables, in the test's schema.
 func queueSchema(db *testdb.DB) wsql.SchemaAdapter {
 	return wsql.DefaultPostgreSQLSchema{
@@ -102,8 +100,7 @@ func TestOutbox(t *testing.T) {
 		ib := newInbox(t, db, inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { panic("asked") }))
 
 		for range 2 {
-			_, err := deliver(ib, newWorker(db).handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, newWorker(db).handle, delivery("e1"))
 		}
 	})
 
@@ -115,7 +112,9 @@ func TestOutbox(t *testing.T) {
 
 			switch attempts++; attempts {
 			case 1: // fails after writing
-				return afterwards{p, errors.New("outbox failed")}, err
+				return running.PublisherFunc(func(topic string, messages ...*message.Message) error {
+					return errors.Join(p.Publish(topic, messages...), errors.New("outbox failed"))
+				}), err
 			case 2:
 				return nil, errors.New("no publisher today")
 			case 3:
@@ -152,11 +151,9 @@ func TestOutbox(t *testing.T) {
 		_, publisher := newOutbox(t, db, "invoices")
 		w := returning(db, delivery("o1"))
 
-		_, err := deliver(newInbox(t, db), w.handle, delivery("e1")) // publishing fails; then the service is restarted with WithOutbox
-		require.OK(t, err)
+		deliverOK(t, newInbox(t, db), w.handle, delivery("e1")) // publishing fails; then the service is restarted with WithOutbox
 
-		outputs, err := deliver(newInbox(t, db, inbox.WithOutbox(publisher)), w.handle, delivery("e1"))
-		require.OK(t, err)
+		outputs := deliverOK(t, newInbox(t, db, inbox.WithOutbox(publisher)), w.handle, delivery("e1"))
 		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		w.requireRuns(t, 1)
 	})
@@ -169,14 +166,4 @@ func TestOutbox(t *testing.T) {
 		db.RequireOnce(t)
 		requireRecorded(t, db, 0)
 	})
-}
-
-// afterwards publishes, and then returns an error.
-type afterwards struct {
-	message.Publisher
-	err error
-}
-
-func (p afterwards) Publish(topic string, messages ...*message.Message) error {
-	return errors.Join(p.Publisher.Publish(topic, messages...), p.err)
 }

@@ -2,13 +2,13 @@ package conformance_test
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -56,8 +56,7 @@ func TestOutputs(t *testing.T) {
 		ib, w := newInbox(t, db), returning(db, odd...)
 
 		for range 4 {
-			outputs, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 			requireSameMessages(t, outputs, odd)
 		}
 
@@ -112,8 +111,7 @@ func TestOutputs(t *testing.T) {
 		for range 3 {
 			for _, name := range []string{"a", "b"} {
 				for _, id := range []string{"1", "2"} {
-					outputs, err := deliver(newInbox(t, db, fixture.Consumer(name)), of(name), delivery(id))
-					require.OK(t, err)
+					outputs := deliverOK(t, newInbox(t, db, fixture.Consumer(name)), of(name), delivery(id))
 					require.Equal(t, "outputs", running.UUIDs(outputs), []string{name + id})
 				}
 			}
@@ -124,10 +122,10 @@ func TestOutputs(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "whose publishing fails after the commit are published once, by the redelivery", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		w.then = func(int, *message.Message) ([]*message.Message, error) {
-			return message.Messages{message.NewMessage(newUUID(), []byte("1")), message.NewMessage(newUUID(), []byte("2"))}, nil
+			return message.Messages{message.NewMessage(watermill.NewUUID(), []byte("1")), message.NewMessage(watermill.NewUUID(), []byte("2"))}, nil
 		}
 
-		publisher := &flaky{Publisher: s.pubsub, failures: 3, err: errors.New("broker is away")}
+		publisher := s.flaky(3)
 		s.AddMiddleware(ib.Middleware)
 		s.AddHandler("billing", "orders", s.pubsub, "invoices", publisher, w.handle)
 		invoices := s.collect(t, "invoices")
@@ -142,8 +140,7 @@ func TestOutputs(t *testing.T) {
 
 		require.Eventually(t, "the outputs are deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
 
-		outputs, err := deliver(newInbox(t, db, fixture.Source("orders")), w.handle, delivery("e1"))
-		require.OK(t, err)
+		outputs := deliverOK(t, newInbox(t, db, fixture.Source("orders")), w.handle, delivery("e1"))
 		require.Equal(t, "outputs in another process", len(outputs), 0)
 		w.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
@@ -152,22 +149,16 @@ func TestOutputs(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "are also returned to concurrent duplicates", func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
 		ib, first := newInbox(t, db), newGate(db)
-		wait := first.then
-		first.then = func(run int, msg *message.Message) ([]*message.Message, error) {
-			_, err := wait(run, msg)
+		first.outputs = message.Messages{delivery("o1")}
 
-			return message.Messages{delivery("o1")}, err
-		}
-
-		firstDone := deliverAsync(ib, first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, ib)
 
 		secondDone := deliverAsync(ib, first.handle, delivery("e1"))
 		awaitClaim(t, db, spy, 1)
 
 		first.leave <- nil
 
-		for _, done := range []<-chan result{firstDone, secondDone} {
+		for _, done := range []<-chan result{first.done, secondDone} {
 			r := require.Await(t, "a delivery", done)
 			require.OK(t, r.err)
 			require.Equal(t, "outputs", running.UUIDs(r.outputs), []string{"o1"})
@@ -191,8 +182,7 @@ func TestOutputs(t *testing.T) {
 		db.RequireOnce(t)
 		requireStoredOutputs(t, db, 0)
 
-		outputs, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")
 	})
@@ -201,8 +191,7 @@ func TestOutputs(t *testing.T) {
 		ib, w := newInbox(t, db), returning(db, message.Messages{}...)
 
 		for range 2 {
-			outputs, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "outputs", len(outputs), 0)
 		}
 
@@ -212,7 +201,7 @@ func TestOutputs(t *testing.T) {
 	for name, opts := range map[string][]inbox.Option{"": nil, " with WithTxTimeout": {inbox.WithTxTimeout(require.Patience)}} {
 		testdb.ForEach(t, testdb.All, "of a passthrough handler are the incoming message"+name, func(t *testing.T, db *testdb.DB) {
 			ib, s := db.New(t, opts...), newStation(t)
-			publisher := &flaky{Publisher: s.pubsub, failures: 1, err: errors.New("broker is away")}
+			publisher := s.flaky(1)
 			s.AddMiddleware(ib.Middleware)
 			s.AddHandler("copy", "in", s.pubsub, "out", publisher, message.PassthroughHandler)
 			out := s.collect(t, "out")
@@ -232,25 +221,21 @@ func TestOutputs(t *testing.T) {
 		testdb.ForEach(t, testdb.All, "made with the handler's context can be published after it"+name, func(t *testing.T, db *testdb.DB) {
 			type key struct{}
 
-			msg := delivery("e1")
-			msg.SetContext(context.WithValue(context.Background(), key{}, "kept"))
+			msg := deliveryWith(context.WithValue(context.Background(), key{}, "kept"), "e1")
 
-			outputs, err := deliver(newInbox(t, db, opts...), func(msg *message.Message) ([]*message.Message, error) {
+			outputs := deliverOK(t, newInbox(t, db, opts...), func(msg *message.Message) ([]*message.Message, error) {
 				return message.Messages{message.NewMessageWithContext(msg.Context(), "o1", nil)}, nil
 			}, msg)
-			require.OK(t, err)
 
 			ctx := outputs[0].Context()
 			require.OK(t, ctx.Err())
 			require.Equal(t, "value", ctx.Value(key{}), any("kept"))
 
-			if _, ok := ctx.Deadline(); ok {
-				t.Error("the output is bound to the transaction's deadline")
-			}
+			_, bounded := ctx.Deadline()
+			_, inTx := inbox.TxFromContext(ctx)
 
-			if _, ok := inbox.TxFromContext(ctx); ok {
-				t.Error("the output carries a transaction that is over")
-			}
+			require.Equal(t, "the output is bound to the transaction's deadline", bounded, false)
+			require.Equal(t, "the output carries a transaction that is over", inTx, false)
 		})
 	}
 }

@@ -2,7 +2,6 @@ package conformance_test
 
 import (
 	"context"
-	"database/sql"
 	"os"
 	"regexp"
 	"slices"
@@ -25,11 +24,7 @@ func loggingPostgres(t *testing.T, engine testdb.Engine) (db *testdb.DB, sent fu
 	require.OK(t, server.Start(t.Context()))
 	t.Cleanup(func() { require.OK(t, server.Stop(context.Background())) })
 
-	pool, err := sql.Open(engine.Driver, server.Addr())
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pool.Close()) })
-
-	db = &testdb.DB{DB: pool, Engine: engine, DSN: server.Addr(), Schema: "public"}
+	db = testdb.Reopen(t, engine, server.Addr(), "public")
 	db.Exec(t, "ALTER SYSTEM SET autovacuum = off")
 	db.Exec(t, "SELECT pg_reload_conf()")
 	db.Exec(t, "ALTER DATABASE postgres SET log_statement = 'all'") // affects new connections

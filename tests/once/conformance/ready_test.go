@@ -60,12 +60,7 @@ func TestReady(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "does not wait for writers, and neither does Subscribe", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 
-		tx, err := db.BeginTx(ctx, nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // has ended where the test has not failed
-
-		_, err = tx.ExecContext(ctx, "DELETE FROM "+db.Table("inbox"))
-		require.OK(t, err)
+		tx := db.Hold(t, "DELETE FROM "+db.Table("inbox"))
 
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // shorter than SQLite's busy timeout in the tests, which is 10 s
 		defer cancel()

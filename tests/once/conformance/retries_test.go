@@ -21,10 +21,7 @@ import (
 
 // raise makes the server return an error with this SQLSTATE.
 func raise(msg *message.Message, state string) error {
-	tx, _ := inbox.TxFromContext(msg.Context())
-	_, err := tx.ExecContext(msg.Context(), `DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '`+state+`'; END $$`)
-
-	return err
+	return execInTx(msg.Context(), `DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '`+state+`'; END $$`)
 }
 
 func sqlState(err error) string {
@@ -58,14 +55,10 @@ func TestRetries(t *testing.T) {
 				db.Exec(t, increment)
 			}
 
-			tx, _ := inbox.TxFromContext(msg.Context())
-			_, err := tx.ExecContext(msg.Context(), increment)
-
-			return nil, err
+			return nil, execInTx(msg.Context(), increment)
 		}
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 		w.requireRuns(t, 2)
 		require.Equal(t, "retries told", retried.Load(), 1)
 		require.Equal(t, "counter", db.Int(t, "SELECT n FROM "+db.Table("counter")), 2)
@@ -162,9 +155,7 @@ func TestRetries(t *testing.T) {
 		require.OK(t, require.Await(t, "the second", second).err)
 		db.RequireOnce(t, "0", "1")
 
-		if runs.Load() < 3 {
-			t.Fatalf("no attempt failed: the test does not test")
-		}
+		require.Equal(t, "an attempt has failed", runs.Load() >= 3, true)
 	})
 
 	for _, state := range []string{"40001", "40P01"} {
@@ -232,8 +223,7 @@ func TestRetries(t *testing.T) {
 		}
 
 		for range 2 {
-			outputs, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "outputs", running.UUIDs(outputs), []string{"kept"})
 		}
 
@@ -256,8 +246,7 @@ func TestRetries(t *testing.T) {
 		_, err = other.ExecContext(context.Background(), db.InsertEffect(), "other")
 		require.OK(t, err)
 
-		_, err = deliver(ib, newWorker(db).handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, newWorker(db).handle, delivery("e1"))
 		db.RequireOnce(t, "e1", "other")
 	})
 }

@@ -1,7 +1,7 @@
 package conformance_test
 
 import (
-	"sync"
+	"errors"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -56,23 +56,10 @@ func (s *station) collect(t testing.TB, topic string) (arrived func() []*message
 	return running.Collect(t, s.pubsub, topic)
 }
 
-// flaky is a publisher that fails a number of times before it publishes.
-type flaky struct {
-	message.Publisher
-	mu       sync.Mutex
-	failures int
-	err      error
-}
+// flaky returns a publisher that fails a number of times before it publishes to the station.
+func (s *station) flaky(failures int) message.Publisher {
+	publisher := &running.Recorder{Before: s.pubsub.Publish}
+	publisher.FailNext(failures, errors.New("broker is away"))
 
-func (f *flaky) Publish(topic string, messages ...*message.Message) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	if f.failures > 0 {
-		f.failures--
-
-		return f.err
-	}
-
-	return f.Publisher.Publish(topic, messages...)
+	return publisher
 }

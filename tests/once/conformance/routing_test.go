@@ -107,7 +107,7 @@ func TestRouter(t *testing.T) {
 			var calls told
 
 			ib, s, w := db.New(t, inbox.WithHooks(calls.hooks())), newStation(t), returning(db, delivery("o1"))
-			publisher := &flaky{Publisher: s.pubsub, failures: 1, err: errors.New("broker is away")}
+			publisher := s.flaky(1)
 			add(s, ib, s.AddHandler("billing", "orders", s.pubsub, "invoices", publisher, w.handle))
 
 			invoices := s.collect(t, "invoices")
@@ -208,8 +208,7 @@ func TestCompletedMessages(t *testing.T) {
 			w.requireRuns(t, 0)
 			requireRecorded(t, db, 0)
 
-			_, err = deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 			db.RequireOnce(t, "e1")
 		})
 	}
@@ -229,13 +228,7 @@ func TestCompletedMessages(t *testing.T) {
 			msg := delivery("e1")
 			_, _ = deliver(ib, h, msg)
 
-			select {
-			case <-msg.Acked():
-				t.Fatal("acked")
-			case <-msg.Nacked():
-				t.Fatal("nacked")
-			default:
-			}
+			require.Equal(t, "acked or nacked", running.IsAnswered(msg), false)
 		}
 	})
 }

@@ -2,12 +2,8 @@ package conformance_test
 
 import (
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
-	"net/url"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -32,8 +28,7 @@ func requireWorks(t testing.TB, db *testdb.DB, ib *inbox.Inbox, id string) {
 	w := returning(db, delivery("output of "+id))
 
 	for range 3 {
-		outputs, err := deliver(ib, w.handle, delivery(id))
-		require.OK(t, err)
+		outputs := deliverOK(t, ib, w.handle, delivery(id))
 		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"output of " + id})
 	}
 
@@ -41,32 +36,31 @@ func requireWorks(t testing.TB, db *testdb.DB, ib *inbox.Inbox, id string) {
 }
 
 // tables returns the names of the inbox's tables and indexes.
-func tables(t testing.TB, db *testdb.DB) (names []string) {
+func tables(t testing.TB, db *testdb.DB) []string {
 	t.Helper()
 
 	query := "SELECT c.relname FROM pg_class c WHERE c.relnamespace = $1::regnamespace AND c.relname <> 'effects' ORDER BY 1"
 
 	switch db.Engine.Dialect {
 	case inbox.SQLite:
-		query = "SELECT name FROM sqlite_master WHERE name NOT LIKE 'sqlite_%' AND name <> 'effects' AND $1 <> '' ORDER BY 1"
+		query = "SELECT name FROM sqlite_master WHERE name NOT LIKE 'sqlite_%' AND name <> 'effects' ORDER BY 1"
 	case inbox.MySQL:
 		query = "SELECT DISTINCT concat(table_name, ' ', index_name) FROM information_schema.statistics WHERE table_schema = $1 AND table_name <> 'effects' ORDER BY 1"
 	}
 
-	rows, err := db.QueryContext(context.Background(), db.Bind(query), db.Schema)
-	require.OK(t, err)
-	defer rows.Close()
+	return db.Lines(t, strings.Replace(query, "$1", "'"+db.Schema+"'", 1))
+}
 
-	for rows.Next() {
-		var name string
+// migrateTogether creates eight inboxes, and then migrates all of them at once.
+func migrateTogether(t *testing.T, create func(i int) *inbox.Inbox) {
+	t.Helper()
 
-		require.OK(t, rows.Scan(&name))
-		names = append(names, name)
+	var callers [8]*inbox.Inbox
+	for i := range callers {
+		callers[i] = create(i)
 	}
 
-	require.OK(t, rows.Err())
-
-	return names
+	require.OK(t, running.Concurrently(len(callers), func(i int) error { return callers[i].Migrate(t.Context()) }))
 }
 
 func TestMigrate(t *testing.T) {
@@ -154,40 +148,14 @@ func TestMigrate(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.All, "succeeds for eight callers at once", func(t *testing.T, db *testdb.DB) {
-		var (
-			callers sync.WaitGroup
-			errs    [8]error
-		)
-
-		for i := range errs {
-			ib := newBare(t, db)
-
-			callers.Go(func() { errs[i] = ib.Migrate(t.Context()) })
-		}
-
-		callers.Wait()
-		require.OK(t, errors.Join(errs[:]...))
+		migrateTogether(t, func(int) *inbox.Inbox { return newBare(t, db) })
 		requireWorks(t, db, newBare(t, db), "e1")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "waits for another writer if there is something to do", func(t *testing.T, db *testdb.DB) {
-		migrate := func() <-chan error {
-			migrated := make(chan error, 1)
-			go func() { migrated <- newBare(t, db).Migrate(t.Context()) }()
+		migrate := func() <-chan error { return running.Go(func() error { return newBare(t, db).Migrate(t.Context()) }) }
 
-			return migrated
-		}
-
-		write := func(statement string) (stop func()) {
-			writer, err := db.BeginTx(t.Context(), nil)
-			require.OK(t, err)
-			_, err = writer.ExecContext(t.Context(), statement)
-			require.OK(t, err)
-
-			return func() { require.OK(t, writer.Commit()) }
-		}
-
-		stop := write("CREATE TABLE other (n)")
+		writer := db.Hold(t, "CREATE TABLE other (n)")
 		migrated := migrate()
 
 		select {
@@ -196,32 +164,20 @@ func TestMigrate(t *testing.T) {
 		case <-time.After(2 * time.Second): // without waiting, it gives up in less
 		}
 
-		stop()
+		require.OK(t, writer.Commit())
 		require.OK(t, require.Await(t, "the migration", migrated))
 
-		stop = write("INSERT INTO other VALUES (1)")
-		defer stop()
+		writer = db.Hold(t, "INSERT INTO other VALUES (1)")
 
 		require.OK(t, require.Await(t, "a migration that has nothing to do", migrate()))
+		require.OK(t, writer.Commit())
 	})
 
 	testdb.ForEach(t, testdb.Postgres, "creates the schema, even with eight callers at once", func(t *testing.T, db *testdb.DB) {
 		schema := db.Schema + "_New"
 		t.Cleanup(func() { db.Exec(t, `DROP SCHEMA "`+schema+`" CASCADE`) })
 
-		var (
-			callers sync.WaitGroup
-			errs    [8]error
-		)
-
-		for i := range errs {
-			ib := newBare(t, db, inbox.WithTable(fmt.Sprintf("%s.Inbox%d", schema, i)))
-
-			callers.Go(func() { errs[i] = ib.Migrate(t.Context()) })
-		}
-
-		callers.Wait()
-		require.OK(t, errors.Join(errs[:]...))
+		migrateTogether(t, func(i int) *inbox.Inbox { return newBare(t, db, inbox.WithTable(fmt.Sprintf("%s.Inbox%d", schema, i))) })
 
 		ib := newBare(t, db, inbox.WithTable(schema+".Inbox0"))
 		requireWorks(t, db, ib, "e1")
@@ -240,13 +196,9 @@ func TestMigrate(t *testing.T) {
 		db.Exec(t, "GRANT USAGE ON SCHEMA "+db.Schema+" TO "+role)
 		db.Exec(t, "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA "+db.Schema+" TO "+role)
 
-		dsn, err := url.Parse(db.DSN)
-		require.OK(t, err)
+		limited := db.AsRole(t, role)
 
-		dsn.User = url.User(role)
-		limited := reopen(t, db, dsn.String())
-
-		_, err = limited.ExecContext(t.Context(), "CREATE TABLE "+db.Table("forbidden")+" ()")
+		_, err := limited.ExecContext(t.Context(), "CREATE TABLE "+db.Table("forbidden")+" ()")
 		require.Equal(t, "SQLSTATE of CREATE TABLE", sqlState(err), "42501")
 
 		ib := newBare(t, limited)
@@ -328,7 +280,7 @@ func TestSchema(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.Postgres, "an empty search_path does not matter", func(t *testing.T, db *testdb.DB) {
-		pathless := reopen(t, db, db.DSN+"&options=-c%20search_path%3D")
+		pathless := testdb.Reopen(t, db.Engine, db.DSN+"&options=-c%20search_path%3D", db.Schema)
 
 		var path string
 
@@ -339,22 +291,6 @@ func TestSchema(t *testing.T) {
 		require.OK(t, ib.Migrate(t.Context()))
 		requireWorks(t, pathless, ib, "e1")
 
-		known, err := ib.Forget(t.Context(), inbox.Event{Consumer: billing, ID: "e1"})
-		require.OK(t, err)
-		require.Equal(t, "known", known, true)
+		require.Equal(t, "known", forget(t, ib, inbox.Event{Consumer: billing, ID: "e1"}), true)
 	})
-}
-
-// reopen opens the same database with another DSN.
-func reopen(t testing.TB, db *testdb.DB, dsn string) *testdb.DB {
-	t.Helper()
-
-	opened, err := sql.Open(db.Engine.Driver, dsn)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, opened.Close()) })
-
-	other := *db
-	other.DB, other.DSN = opened, dsn
-
-	return &other
 }

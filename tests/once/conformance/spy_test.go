@@ -33,11 +33,8 @@ func spied(t testing.TB, db *testdb.DB) (*testdb.DB, *spy) {
 	t.Helper()
 
 	s := &spy{}
-	watched := *db
-	watched.DB = sql.OpenDB(&spyConnector{spy: s, driver: db.Driver(), dsn: db.DSN})
-	t.Cleanup(func() { watched.Close() })
 
-	return &watched, s
+	return db.WithPool(t, sql.OpenDB(&spyConnector{spy: s, driver: db.Driver(), dsn: db.DSN})), s
 }
 
 func (s *spy) forget() {

@@ -57,8 +57,7 @@ func TestTimed(t *testing.T) {
 			ctx, cancel := context.WithCancel(context.WithValue(context.Background(), key{}, "value"))
 			cancel()
 
-			msg := delivery(id)
-			msg.SetContext(ctx)
+			msg := deliveryWith(ctx, id)
 			recovered(func() { _, _ = deliver(ib, h, msg) })
 			require.Equal(t, "steps", steps, want)
 		}
@@ -82,8 +81,7 @@ func TestTimed(t *testing.T) {
 			return nil, nil
 		}
 
-		_, err := deliver(ib, w.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, ib, w.handle, delivery("e1"))
 
 		if took[inbox.StepHandler] < pause {
 			t.Errorf("handler took %s, want at least %s", took[inbox.StepHandler], pause)
@@ -110,8 +108,7 @@ func TestHooksGivenTwice(t *testing.T) {
 			inbox.WithHooks(inbox.Hooks{Timed: func(s inbox.Step) { calls = append(calls, string(s.Name)+" again") }}))
 
 		for range 2 {
-			_, err := deliver(ib, newWorker(db).handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, newWorker(db).handle, delivery("e1"))
 		}
 
 		require.Equal(t, "calls", calls, []string{

@@ -28,14 +28,11 @@ func TestSwallowedSQLError(t *testing.T) {
 			}
 
 			_, err := deliver(ib, w.handle, delivery("e1"))
-			if err == nil {
-				t.Fatal("a message was acked whose transaction was rolled back")
-			}
+			require.Equal(t, "acked although its transaction was rolled back", err == nil, false)
 
 			db.RequireOnce(t)
 
-			got, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			got := deliverOK(t, ib, w.handle, delivery("e1"))
 			require.Equal(t, "outputs", running.UUIDs(got), running.UUIDs(outputs))
 			db.RequireOnce(t, "e1")
 		})
@@ -59,8 +56,7 @@ func TestSwallowedSQLError(t *testing.T) {
 		}
 
 		for range 2 {
-			_, err := deliver(ib, h, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, h, delivery("e1"))
 		}
 
 		db.RequireOnce(t, "e1")

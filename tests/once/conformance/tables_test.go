@@ -76,17 +76,14 @@ func TestTableNames(t *testing.T) {
 			w := returning(db, delivery("output of "+names[i]))
 
 			for range 2 {
-				outputs, err := deliver(ib, w.handle, delivery("e1"))
-				require.OK(t, err)
+				outputs := deliverOK(t, ib, w.handle, delivery("e1"))
 				require.Equal(t, "outputs", running.UUIDs(outputs), []string{"output of " + names[i]})
 			}
 
 			w.requireRuns(t, 1)
 		}
 
-		known, err := all[0].Forget(t.Context(), inbox.Event{Consumer: billing, ID: "e1"})
-		require.OK(t, err)
-		require.Equal(t, "known", known, true)
+		require.Equal(t, "known", forget(t, all[0], inbox.Event{Consumer: billing, ID: "e1"}), true)
 
 		for i, name := range names {
 			want := min(i, 1)
@@ -103,9 +100,7 @@ func TestTableNames(t *testing.T) {
 			inbox.Postgres: `"public"."mine"`, inbox.SQLite: `"main"."mine"`, inbox.MySQL: "CREATE TABLE IF NOT EXISTS `mine`",
 		}[db.Engine.Dialect]
 
-		if !strings.Contains(ddl, qualified) {
-			t.Errorf("%s is not in %s", qualified, ddl)
-		}
+		require.Contains(t, ddl, qualified)
 
 		byDefault, err := inbox.Schema(db.Engine.Dialect)
 		require.OK(t, err)

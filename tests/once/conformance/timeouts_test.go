@@ -54,8 +54,7 @@ func TestTxTimeout(t *testing.T) {
 
 				long := newInbox(t, db, inbox.WithTxTimeout(require.Patience))
 
-				got, err := deliver(long, returning(db, outputs...).handle, delivery("e1"))
-				require.OK(t, err)
+				got := deliverOK(t, long, returning(db, outputs...).handle, delivery("e1"))
 				require.Equal(t, "outputs", running.UUIDs(got), running.UUIDs(outputs))
 				db.RequireOnce(t, "e1")
 			})
@@ -102,10 +101,7 @@ func TestTxTimeout(t *testing.T) {
 	// As in InTx without the middleware.
 	testdb.ForEach(t, testdb.Postgres, "ends a statement whose own context has no deadline, and says so", func(t *testing.T, db *testdb.DB) {
 		done := deliverAsync(newInbox(t, db, inbox.WithTxTimeout(short)), func(msg *message.Message) ([]*message.Message, error) {
-			tx, _ := inbox.TxFromContext(msg.Context())
-			_, err := tx.ExecContext(context.WithoutCancel(msg.Context()), "SELECT pg_sleep(300)")
-
-			return nil, err
+			return nil, execInTx(context.WithoutCancel(msg.Context()), "SELECT pg_sleep(300)")
 		}, delivery("e1"))
 		require.ErrorNames(t, require.Await(t, "the handler", done).err, "WithTxTimeout")
 		requireIdle(t, db)
@@ -138,17 +134,12 @@ func TestTxTimeout(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "ends the wait of a claim", func(t *testing.T, db *testdb.DB) {
 		first, second := newGate(db), newWorker(db)
 
-		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, newInbox(t, db))
 
 		_, err := deliver(newInbox(t, db, inbox.WithTxTimeout(short)), second.handle, delivery("e1"))
-		if err == nil {
-			t.Fatal("a duplicate was acked before the first was committed")
-		}
+		require.Equal(t, "a duplicate was acked before the first was committed", err == nil, false)
 
-		first.leave <- nil
-
-		require.OK(t, require.Await(t, "the first", firstDone).err)
+		require.OK(t, first.finish(t, nil))
 		second.requireRuns(t, 0)
 	})
 
@@ -156,8 +147,7 @@ func TestTxTimeout(t *testing.T) {
 		ib, w := newInbox(t, db, inbox.WithTxTimeout(require.Patience)), newWorker(db)
 
 		for range 2 {
-			_, err := deliver(ib, w.handle, delivery("e1"))
-			require.OK(t, err)
+			deliverOK(t, ib, w.handle, delivery("e1"))
 		}
 
 		db.RequireOnce(t, "e1")
@@ -189,20 +179,16 @@ func TestLockTimeoutOfTheConnection(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Postgres, "turns the wait for a concurrent duplicate into ErrInFlight", func(t *testing.T, db *testdb.DB) {
 		first, second := newGate(db), newWorker(db)
-		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
-		require.Await(t, "the first handler", first.entered)
+		first.enter(t, newInbox(t, db))
 
-		impatient := newBare(t, reopen(t, db, db.DSN+"&options=-c%20lock_timeout%3D100ms"))
+		impatient := newBare(t, testdb.Reopen(t, db.Engine, db.DSN+"&options=-c%20lock_timeout%3D100ms", db.Schema))
 
 		_, err := deliver(impatient, second.handle, delivery("e1"))
 		require.ErrorIs(t, err, inbox.ErrInFlight)
 
-		first.leave <- errors.New("failed")
+		require.ErrorNames(t, first.finish(t, errors.New("failed")), "failed")
 
-		require.ErrorNames(t, require.Await(t, "the first", firstDone).err, "failed")
-
-		_, err = deliver(impatient, second.handle, delivery("e1"))
-		require.OK(t, err)
+		deliverOK(t, impatient, second.handle, delivery("e1"))
 		db.RequireOnce(t, "e1")
 	})
 }
