@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -94,12 +95,7 @@ func TestBatchesThatHangInTheirCommit(t *testing.T) {
 			queues = append(queues, s.enqueue(t))
 		}
 
-		locking, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer locking.Rollback() //nolint:errcheck // it has changed nothing
-
-		_, err = locking.ExecContext(t.Context(), "LOCK TABLE "+gate)
-		require.OK(t, err)
+		locking := db.Hold(t, "LOCK TABLE "+gate)
 
 		ids := numbered(2 * places)
 		for i, q := range queues {
@@ -118,9 +114,7 @@ func TestBatchesThatHangInTheirCommit(t *testing.T) {
 			return len(s.runs) == len(ids)
 		})
 
-		quick := make(chan result, 1)
-		go func() { quick <- s.deliver(delivery("quick")) }()
-
+		quick := s.deliverAsync(delivery("quick"))
 		requireOK(t, []result{require.Await(t, "another message", quick)})
 		require.OK(t, locking.Rollback())
 		requireOK(t, (&queue{done: hanging}).results(t))
@@ -174,30 +168,39 @@ func TestWithTxTimeoutOverABatch(t *testing.T) {
 	})
 }
 
+var serializable = inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable})
+
+// newTotal creates the table "total". increment reads before it writes, so it loses updates at a weak isolation level.
+func newTotal(t *testing.T, db *testdb.DB) (increment func(context.Context, *sql.Tx) error) {
+	t.Helper()
+	db.Exec(t, "CREATE TABLE "+db.Table("total")+" (n integer)")
+	db.Exec(t, "INSERT INTO "+db.Table("total")+" VALUES (0)")
+
+	return func(ctx context.Context, tx *sql.Tx) error {
+		var n int
+		if err := tx.QueryRowContext(ctx, "SELECT n FROM "+db.Table("total")).Scan(&n); err != nil {
+			return err
+		}
+
+		_, err := tx.ExecContext(ctx, db.Bind("UPDATE "+db.Table("total")+" SET n = $1"), n+1)
+
+		return err
+	}
+}
+
 func TestSerializableBatches(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.Postgres, "that conflict are run again one by one, and no update is lost", func(t *testing.T, db *testdb.DB) {
-		db.Exec(t, "CREATE TABLE "+db.Table("total")+" (n integer)")
-		db.Exec(t, "INSERT INTO "+db.Table("total")+" VALUES (0)")
+		increment := newTotal(t, db)
 
 		add := func(_ int, msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
 
-			var n int
-			if err := tx.QueryRowContext(msg.Context(), "SELECT n FROM "+db.Table("total")).Scan(&n); err != nil {
-				return nil, err
-			}
-
-			_, err := tx.ExecContext(msg.Context(), db.Bind("UPDATE "+db.Table("total")+" SET n = $1"), n+1)
-
-			return nil, err
+			return nil, increment(msg.Context(), tx)
 		}
 
-		serializable := []inbox.Option{
-			inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable}),
-		}
-		stations := []*station{newStation(t, db, serializable...), newStation(t, db, serializable...)}
+		stations := []*station{newStation(t, db, serializable), newStation(t, db, serializable)}
 		queues := make([]*queue, 2)
 
 		for i, ids := range [][]string{{"a1", "a2", "a3", "e1", "e2"}, {"e2", "e1", "b1", "b2", "b3"}} {
@@ -240,7 +243,7 @@ func (rows) Close() error { return errors.New("closed") }
 func TestWithOutboxInABatch(t *testing.T) {
 	t.Parallel()
 
-	values := routerValues(t)
+	values := running.HandlerContext(t, "invoices")
 
 	testdb.ForEachDialect(t, "publishes in the shared transaction, and only fails the message whose outputs are refused", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("outbox")+" (uuid text NOT NULL)")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -209,24 +210,18 @@ func TestHandlersForManyMessages(t *testing.T) {
 	})
 
 	testdb.ForEachDialect(t, "can register AfterCommit functions for each message", func(t *testing.T, db *testdb.DB) {
-		var committed []string
+		var committed running.List[string]
 
 		c := newCollector(t, db)
 		c.fails = func(_ int, msgs []*message.Message, _ *sql.Tx) error {
 			for _, msg := range msgs {
-				inbox.AfterCommit(msg.Context(), func(context.Context) {
-					c.mu.Lock()
-					defer c.mu.Unlock()
-
-					committed = append(committed, msg.UUID)
-				})
+				inbox.AfterCommit(msg.Context(), func(context.Context) { committed.Add(msg.UUID) })
 			}
 
 			return nil
 		}
 		requireOK(t, c.together(t, deliveries("e1", "e2", "e3")...))
-		slices.Sort(committed)
-		require.Equal(t, "committed", committed, []string{"e1", "e2", "e3"})
+		require.Equal(t, "committed", slices.Sorted(slices.Values(committed.All())), []string{"e1", "e2", "e3"})
 	})
 
 	testdb.ForEachDialect(t, "handle a thousand messages of which one is bad", func(t *testing.T, db *testdb.DB) {

@@ -19,9 +19,7 @@ import (
 func (n *notices) requireSent(t *testing.T, want ...string) {
 	t.Helper()
 
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	require.Equal(t, "published", slices.Compact(slices.Sorted(slices.Values(n.sent))), want)
+	require.Equal(t, "published", slices.Compact(slices.Sorted(slices.Values(n.UUIDs()))), want)
 }
 
 // newCommittingStation returns a station whose handler publishes, and then calls commit if the event's id ends in e2.
@@ -38,16 +36,7 @@ func newCommittingStation(t *testing.T, db *testdb.DB, commit func(ctx context.C
 		return nil, commit(msg.Context(), s)
 	}
 
-	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
-
 	return s, n
-}
-
-func execOnTx(ctx context.Context, statement string) error {
-	tx, _ := inbox.TxFromContext(ctx)
-	_, err := tx.ExecContext(ctx, statement)
-
-	return err
 }
 
 func TestCommitInABatch(t *testing.T) {
@@ -76,22 +65,23 @@ func TestCommitInABatch(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Servers, "on the sql.Tx, and a new transaction, lose nothing", func(t *testing.T, db *testdb.DB) {
 		s, n := newCommittingStation(t, db, func(ctx context.Context, _ *station) error {
-			return errors.Join(execOnTx(ctx, "COMMIT"), execOnTx(ctx, "BEGIN"))
+			return errors.Join(execInTx(ctx, "COMMIT"), execInTx(ctx, "BEGIN"))
 		})
 
 		// On PostgreSQL, this holds only if the batch does not fail, as it does when the machine stalls.
 		require.Eventually(t, "a batch with all effects and messages", func() bool {
 			round := watermill.NewUUID()
-			s.mw, n.sent = s.ib.Middleware(s.handle), nil
+			before := len(n.UUIDs())
+			s.mw = s.ib.Middleware(s.handle)
 			requireOK(t, s.together(t, deliveries(round+"e1", round+"e2", round+"e3")...))
 
-			return len(n.sent) == 3 && db.Effects(t)[round+"e3"] == 1
+			return len(n.UUIDs()) == before+3 && db.Effects(t)[round+"e3"] == 1
 		})
 	})
 
 	testdb.ForEach(t, testdb.Servers, "on the sql.Tx, and a failure, cost no other event its messages", func(t *testing.T, db *testdb.DB) {
 		s, n := newCommittingStation(t, db, func(ctx context.Context, _ *station) error {
-			return errors.Join(execOnTx(ctx, "COMMIT"), errBroken)
+			return errors.Join(execInTx(ctx, "COMMIT"), errBroken)
 		})
 
 		results := s.together(t, deliveries(ids...)...)
@@ -102,7 +92,7 @@ func TestCommitInABatch(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "on the sql.Tx, and a long pause, lose nothing", func(t *testing.T, db *testdb.DB) {
 		resumed := make(chan struct{})
 		s, n := newCommittingStation(t, db, func(ctx context.Context, _ *station) error {
-			err := execOnTx(ctx, "COMMIT")
+			err := execInTx(ctx, "COMMIT")
 			<-resumed
 
 			return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -80,17 +81,8 @@ func TestDuplicates(t *testing.T) {
 			})
 			requireOK(t, s.together(t, delivery(ids[0])))
 
-			began, release := make(chan struct{}), make(chan struct{})
-			other.then = func(int, *message.Message) ([]*message.Message, error) {
-				close(began)
-				<-release
-
-				return nil, nil
-			}
-			handled := make(chan result, 1)
-
-			go func() { handled <- other.deliver(delivery(ids[1])) }()
-
+			began, release := other.block(ids[1])
+			handled := other.deliverAsync(delivery(ids[1]))
 			require.Await(t, "the other process", began)
 
 			q := s.enqueue(t, stored["e1"], delivery(ids[0]), delivery(ids[1]))
@@ -105,13 +97,7 @@ func TestDuplicates(t *testing.T) {
 		s := newStation(t, db)
 		s.pool.SetMaxOpenConns(2)
 
-		began, release := make(chan struct{}), make(chan struct{})
-		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) {
-			close(began)
-			<-release
-
-			return nil, nil
-		})
+		began, release := s.block("e1")
 
 		first := s.wait(t, delivery("e1"))
 		require.Await(t, "the first delivery", began)
@@ -127,18 +113,9 @@ func TestDuplicates(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Postgres, "that are being handled by another process delay no other message", func(t *testing.T, db *testdb.DB) {
 		other := newStation(t, db, inbox.WithBatching(1))
-		release := make(chan struct{})
-		began := make(chan struct{})
-		other.then = func(int, *message.Message) ([]*message.Message, error) {
-			close(began)
-			<-release
+		began, release := other.block("e2")
 
-			return nil, nil
-		}
-
-		elsewhere := make(chan result, 1)
-		go func() { elsewhere <- other.deliver(delivery("e2")) }()
-
+		elsewhere := other.deliverAsync(delivery("e2"))
 		require.Await(t, "the other process", began)
 
 		s := newStation(t, testdb.Reopen(t, db.Engine, db.DSN+"&options=-c%20lock_timeout%3D50ms", db.Schema))
@@ -179,10 +156,7 @@ func TestTwoProcessesThatBatchTheSameEventsInOppositeOrder(t *testing.T) {
 		claimSlowly(t, db)
 
 		for batch := range batches {
-			ids := make([]string, size)
-			for i := range ids {
-				ids[i] = fmt.Sprintf("b%d-%d", batch, i)
-			}
+			ids := running.Numbered(fmt.Sprint("b", batch, "-%d"), size)
 
 			backward := slices.Clone(ids)
 			slices.Reverse(backward)

@@ -30,6 +30,8 @@ func only(id string, then func(run int, msg *message.Message) ([]*message.Messag
 	}
 }
 
+func broken(int, *message.Message) ([]*message.Message, error) { return nil, errBroken }
+
 // invalidOrder is an error whose methods need a value.
 type invalidOrder struct {
 	field string
@@ -58,7 +60,7 @@ func TestFailureInABatch(t *testing.T) {
 
 	testdb.ForEachDialect(t, "one message fails with its error, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e2", broken)
 		results := s.together(t, deliveries("e1", "e2", "e3")...)
 
 		requireOK(t, []result{results[0], results[2]})
@@ -77,7 +79,7 @@ func TestFailureInABatch(t *testing.T) {
 	})
 
 	for name, fail := range map[string]func(int, *message.Message) ([]*message.Message, error){
-		"fails":  func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken },
+		"fails":  broken,
 		"panics": func(int, *message.Message) ([]*message.Message, error) { panic("oops") },
 	} {
 		testdb.ForEachDialect(t, "a message that always "+name+" does not fail the batches that it is in", func(t *testing.T, db *testdb.DB) {
@@ -122,9 +124,7 @@ func TestFailureInABatch(t *testing.T) {
 			})
 		}
 
-		good := make(chan result, 1)
-		go func() { good <- s.deliver(delivery("good")) }()
-
+		good := s.deliverAsync(delivery("good"))
 		requireOK(t, []result{require.Await(t, "the good message", good)})
 	})
 
@@ -218,17 +218,14 @@ func TestFailureInABatch(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "a message that aborts the transaction fails, and the others succeed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
-			tx, _ := inbox.TxFromContext(msg.Context())
-			_, _ = tx.ExecContext(msg.Context(), "SELECT 1/0")
+			_ = execInTx(msg.Context(), "SELECT 1/0")
 
 			return nil, nil
 		})
 		results := s.together(t, deliveries("e1", "e2", "e3")...)
 		requireOK(t, []result{results[0], results[2]})
 
-		if results[1].err == nil {
-			t.Error("it is acked")
-		}
+		require.Equal(t, "it is acked", results[1].err == nil, false)
 
 		db.RequireOnce(t, "e1", "e3")
 	})

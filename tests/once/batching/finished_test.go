@@ -19,7 +19,7 @@ func TestMessagesOfABatchAreFinishedAtItsCommit(t *testing.T) {
 
 		ids := numbered(5)
 		w := startWorker(t, db, []inbox.SubscriberOption{inbox.WithLease(lease)}, ids...)
-		w.together(t, func(string, *sql.Tx) error { return nil }, ids...)
+		w.together(t, nothing, ids...)
 		w.requireShared(t, ids...)
 
 		late := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return w.messages[id].Context().Err() == nil }) // on a busy machine

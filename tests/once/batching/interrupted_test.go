@@ -53,16 +53,11 @@ func TestAnInterruptedQueryInABatch(t *testing.T) {
 	} {
 		testdb.ForEach(t, testdb.All, name+" fails only its own event, with an error that is logged", func(t *testing.T, db *testdb.DB) {
 			s := newStation(t, db)
-			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-				if msg.UUID != "e2" {
-					return nil, nil
-				}
-
+			s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
 				return nil, interrupt(msg.Context(), func(ctx context.Context) error {
 					return s.ib.DB().QueryRowContext(ctx, db.SlowQuery()).Scan(new(string))
 				})
-			}
-			t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
+			})
 
 			results := s.together(t, message.NewMessage("e1", nil), message.NewMessage("e2", nil), message.NewMessage("e3", nil))
 			require.OK(t, errors.Join(results[0].err, results[2].err))

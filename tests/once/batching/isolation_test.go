@@ -14,7 +14,6 @@ func TestFirstReadInABatch(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "takes no lock, and costs one repetition", func(t *testing.T, db *testdb.DB) {
 		s, count := newStation(t, db), "SELECT count(*) FROM "+db.Table("effects")
-		t.Cleanup(func() { s.ib.DB().Close() })
 		require.OK(t, db.WriteEffect(t.Context(), db, "shared"))
 
 		s.mw = s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -22,9 +21,7 @@ func TestFirstReadInABatch(t *testing.T) {
 				return s.handle(msg)
 			}
 
-			s.mu.Lock()
-			s.runs[msg.UUID]++
-			s.mu.Unlock()
+			s.note(msg.UUID, nil)
 
 			if err := s.ib.DB().QueryRowContext(msg.Context(), count).Scan(new(int)); err != nil {
 				return nil, err

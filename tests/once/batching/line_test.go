@@ -3,14 +3,15 @@ package batching_test
 import (
 	"context"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -32,41 +33,17 @@ func follow(ctx context.Context, next func(), ids ...string) []*message.Message 
 	return messages
 }
 
-func isNacked(msg *message.Message) bool {
-	select {
-	case <-msg.Nacked():
-		return true
-	default:
-		return false
-	}
-}
-
 // notes has the handler note its runs in order.
 func (s *station) notes() (runs func() []string) {
-	var (
-		mu    sync.Mutex
-		order []string
-		then  = s.then
-	)
+	var order running.List[string]
 
-	s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
-		mu.Lock()
-		order = append(order, msg.UUID)
-		mu.Unlock()
+	s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
+		order.Add(msg.UUID)
 
-		if then == nil {
-			return nil, nil
-		}
-
-		return then(run, msg)
+		return nil, nil
 	}
 
-	return func() []string {
-		mu.Lock()
-		defer mu.Unlock()
-
-		return slices.Clone(order)
-	}
+	return order.All
 }
 
 func TestMessagesOfOneOrderingKey(t *testing.T) {
@@ -82,23 +59,23 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 
 	testdb.ForEachDialect(t, "are refused behind one that fails, without an error", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e2", broken)
 		messages := inLine("e1", "e2", "e3", "e4")
 		results := s.together(t, messages...)
 		require.ErrorIs(t, results[1].err, errBroken)
 		requireOK(t, slices.Delete(results, 1, 2))
-		require.Equal(t, "nacked", []bool{isNacked(messages[0]), isNacked(messages[2]), isNacked(messages[3])}, []bool{false, true, true})
+		require.Equal(t, "nacked", []bool{msgstate.IsNacked(messages[0]), msgstate.IsNacked(messages[2]), msgstate.IsNacked(messages[3])}, []bool{false, true, true})
 		db.RequireOnce(t, "e1")
 	})
 
 	testdb.ForEachDialect(t, "are refused behind one that fails, even if one between them is a duplicate", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		requireOK(t, []result{s.deliver(delivery("e2"))})
-		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e1", broken)
 		messages := inLine("e1", "e2", "e3")
 		results := s.together(t, messages...)
 		require.ErrorIs(t, results[0].err, errBroken)
-		require.Equal(t, "nacked", []bool{isNacked(messages[1]), isNacked(messages[2])}, []bool{false, true})
+		require.Equal(t, "nacked", []bool{msgstate.IsNacked(messages[1]), msgstate.IsNacked(messages[2])}, []bool{false, true})
 		db.RequireOnce(t, "e2")
 	})
 
@@ -111,7 +88,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 
 		cancel()
 		requireOK(t, []result{require.Await(t, "the second", q.done[1])})
-		require.Equal(t, "the second is nacked", isNacked(messages[1]), true)
+		require.Equal(t, "the second is nacked", msgstate.IsNacked(messages[1]), true)
 		q.start(t)
 		requireOK(t, []result{require.Await(t, "the first", q.done[0])})
 		db.RequireOnce(t, "e1")
@@ -120,7 +97,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 	testdb.ForEachDialect(t, "are refused, without an error, if their time ends when one before them has failed", func(t *testing.T, db *testdb.DB) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := newStation(t, db)
-		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e1", broken)
 		messages := follow(ctx, func() {}, "e1", "e2")
 		require.ErrorIs(t, s.deliver(messages[0]).err, errBroken)
 
@@ -128,31 +105,23 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 
 		cancel()
 		requireOK(t, q.results(t))
-		require.Equal(t, "nacked", isNacked(messages[1]), true)
+		require.Equal(t, "nacked", msgstate.IsNacked(messages[1]), true)
 		q.start(t)
 	})
 
 	testdb.ForEachDialect(t, "run their AfterCommit functions in order", func(t *testing.T, db *testdb.DB) {
-		var (
-			mu  sync.Mutex
-			ran []string
-		)
+		var ran running.List[string]
 
 		s := newStation(t, db)
 		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			inbox.AfterCommit(msg.Context(), func(context.Context) {
-				mu.Lock()
-				defer mu.Unlock()
-
-				ran = append(ran, msg.UUID)
-			})
+			inbox.AfterCommit(msg.Context(), func(context.Context) { ran.Add(msg.UUID) })
 
 			return nil, nil
 		}
 
 		ids := numbered(20)
 		requireOK(t, s.together(t, inLine(ids...)...))
-		require.Equal(t, "functions that ran", ran, ids)
+		require.Equal(t, "functions that ran", ran.All(), ids)
 	})
 
 	testdb.ForEachDialect(t, "keep their order if one cannot be claimed with the others", func(t *testing.T, db *testdb.DB) {
@@ -177,7 +146,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 		db := testdb.OpenWithEffects(t, testdb.SQLite)
 
 		s, c := newStation(t, db), newCollector(t, db)
-		with, without := routerValues(t), consumerValues(t)
+		with, without := running.HandlerContext(t, "invoices"), running.HandlerContext(t, "")
 		followed := []string{}
 
 		for _, d := range []struct {
@@ -194,18 +163,16 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Postgres, "wait for each other if their inboxes are not the same", func(t *testing.T, db *testdb.DB) {
 		s, other := newStation(t, db), newStation(t, db, inbox.WithBatching(1))
-		s.then = only("e1", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e1", broken)
 		messages := inLine("e1", "e2")
 		q := s.enqueue(t, messages[0])
 
-		behind := make(chan result, 1)
-		go func() { behind <- other.deliver(messages[1]) }()
-
+		behind := other.deliverAsync(messages[1])
 		q.start(t)
 		require.ErrorIs(t, q.results(t)[0].err, errBroken)
 
 		requireOK(t, []result{require.Await(t, "the one behind", behind)})
-		require.Equal(t, "the one behind is nacked", isNacked(messages[1]), true)
+		require.Equal(t, "the one behind is nacked", msgstate.IsNacked(messages[1]), true)
 		db.RequireOnce(t)
 	})
 }

@@ -82,7 +82,6 @@ func TestLockTimeoutOfABatchLosesNoWrite(t *testing.T) {
 	} {
 		testdb.ForEach(t, testdb.Postgres, "if the handler "+name, func(t *testing.T, db *testdb.DB) {
 			s, total := newStation(t, db), newLockedTotal(t, db)
-			defer s.ib.DB().Close()
 
 			s.then = only("e2", func(_ int, msg *message.Message) ([]*message.Message, error) {
 				return nil, write(msg.Context(), s, total)

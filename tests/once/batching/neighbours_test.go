@@ -15,7 +15,7 @@ func TestLimitsOfABatch(t *testing.T) {
 
 	testdb.ForEachDialect(t, "messages after a failure share a transaction again", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.then = only("e2", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e2", broken)
 		s.together(t, deliveries(numbered(4)...)...)
 		s.requireRuns(t, map[string]int{"e1": 2, "e2": 2, "e3": 1, "e4": 1})
 		s.requireShared(t, "e3", "e4")

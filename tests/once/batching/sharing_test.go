@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -35,9 +36,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		s.requireShared(t, "e1", "e2")
 		s.requireShared(t, "e3", "e4")
 
-		if s.txs["e1"] == s.txs["e3"] || s.txs["e3"] == s.txs["e5"] {
-			t.Error("more than two share a transaction")
-		}
+		require.Equal(t, "more than two share a transaction", s.txs["e1"] == s.txs["e3"] || s.txs["e3"] == s.txs["e5"], false)
 
 		db.RequireOnce(t, ids...)
 	})
@@ -46,9 +45,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		s := newStation(t, db)
 		requireOK(t, []result{s.deliver(delivery("e1")), s.deliver(delivery("e2"))})
 
-		if s.txs["e1"] == s.txs["e2"] {
-			t.Error("they share a transaction")
-		}
+		require.Equal(t, "they share a transaction", s.txs["e1"] == s.txs["e2"], false)
 
 		db.RequireOnce(t, "e1", "e2")
 	})
@@ -87,10 +84,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		other.mw = s.ib.Middleware(other.handle)
 
 		q := s.enqueue(t, deliveries("e1", "e2")...)
-		o1 := make(chan result, 1)
-
-		go func() { o1 <- other.deliver(delivery("o1")) }()
-
+		o1 := other.deliverAsync(delivery("o1"))
 		require.Eventually(t, "the other handler waits for the connection", func() bool { return s.pool.Stats().WaitCount > 0 })
 
 		q.done = append(q.done, o1, other.wait(t, delivery("o2")), other.wait(t, delivery("o3")))
@@ -99,9 +93,7 @@ func TestMessagesInFlightTogether(t *testing.T) {
 		s.requireShared(t, "e1", "e2")
 		other.requireShared(t, "o2", "o3")
 
-		if s.txs["e1"] == other.txs["o2"] {
-			t.Error("both handlers have one transaction")
-		}
+		require.Equal(t, "both handlers have one transaction", s.txs["e1"] == other.txs["o2"], false)
 
 		s.requireRuns(t, times(1, "e1", "e2"))
 		other.requireRuns(t, times(1, "o1", "o2", "o3"))
@@ -149,18 +141,10 @@ func TestHooksOfABatch(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "are called for each message", func(t *testing.T, db *testdb.DB) {
-		var (
-			mu     sync.Mutex
-			called []string
-		)
+		var called running.List[string]
 
 		note := func(what string) func(context.Context, inbox.Event) {
-			return func(_ context.Context, ev inbox.Event) {
-				mu.Lock()
-				defer mu.Unlock()
-
-				called = append(called, what+" "+ev.ID)
-			}
+			return func(_ context.Context, ev inbox.Event) { called.Add(what + " " + ev.ID) }
 		}
 		failed := note("failed")
 
@@ -168,18 +152,11 @@ func TestHooksOfABatch(t *testing.T) {
 			Processed: note("processed"), Duplicate: note("duplicate"),
 			Failed: func(ctx context.Context, ev inbox.Event, _ error) { failed(ctx, ev) },
 		}))
-		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			if msg.UUID == "e3" {
-				return nil, errBroken
-			}
-
-			return nil, nil
-		}
+		s.then = only("e3", broken)
 
 		requireOK(t, []result{s.deliver(delivery("e1"))})
 		s.together(t, deliveries("e1", "e2", "e3")...)
-		slices.Sort(called)
-		require.Equal(t, "hooks", called, []string{"duplicate e1", "failed e3", "processed e1", "processed e2"})
+		require.Equal(t, "hooks", slices.Sorted(slices.Values(called.All())), []string{"duplicate e1", "failed e3", "processed e1", "processed e2"})
 	})
 }
 
@@ -187,28 +164,19 @@ func TestTimedOverABatch(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "reports one claim, one commit, and each handler", func(t *testing.T, db *testdb.DB) {
-		var (
-			mu    sync.Mutex
-			steps []string
-		)
+		var steps running.List[string]
 
 		s := newStation(t, db, inbox.WithHooks(inbox.Hooks{Timed: func(step inbox.Step) {
-			mu.Lock()
-			defer mu.Unlock()
-
 			if len(step.Contexts) != len(step.Events) {
 				t.Errorf("%d contexts of %d events", len(step.Contexts), len(step.Events))
 			}
 
-			steps = append(steps, fmt.Sprint(step.Name, " ", len(step.Events), " ", step.Err))
+			steps.Add(fmt.Sprint(step.Name, " ", len(step.Events), " ", step.Err))
 		}}))
 		requireOK(t, s.together(t, deliveries("e1", "e2", "e3")...))
 
-		mu.Lock()
-		defer mu.Unlock()
-
 		// The first two steps are those of the gate, which was skipped.
-		require.Equal(t, "steps", steps[2:], []string{
+		require.Equal(t, "steps", steps.All()[2:], []string{
 			"claim 3 <nil>", "handler 1 <nil>", "handler 1 <nil>", "handler 1 <nil>", "commit 3 <nil>",
 		})
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 
@@ -29,20 +28,29 @@ type station struct {
 	mw   message.HandlerFunc
 	then func(run int, msg *message.Message) ([]*message.Message, error) // called after the effect is written; may be nil
 
+	*tally
+}
+
+// tally counts the runs of a handler. It is safe for concurrent use.
+type tally struct {
 	mu   sync.Mutex
 	runs map[string]int
 	txs  map[string]*sql.Tx // of the last run of each event
 }
 
+func newTally() *tally { return &tally{runs: make(map[string]int), txs: make(map[string]*sql.Tx)} }
+
 func newStation(t testing.TB, db *testdb.DB, opts ...inbox.Option) *station {
 	t.Helper()
 
-	s := &station{db: db, pool: another(t, db), runs: make(map[string]int), txs: make(map[string]*sql.Tx)}
+	s := &station{db: db, pool: another(t, db), tally: newTally()}
 	s.pool.SetMaxOpenConns(1)
 	s.ib = s.pool.New(t, append([]inbox.Option{
 		inbox.WithBatching(100), fixture.Consumer(billing),
 	}, opts...)...)
 	s.mw = s.ib.Middleware(s.handle)
+
+	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
 
 	return s
 }
@@ -62,7 +70,8 @@ func (s *station) handle(msg *message.Message) ([]*message.Message, error) {
 		return nil, inbox.ErrSkip
 	}
 
-	run := s.note(msg)
+	tx, _ := inbox.TxFromContext(msg.Context())
+	run := s.note(msg.UUID, tx)
 
 	if err := effect(s.db, msg); err != nil {
 		return nil, err
@@ -75,29 +84,24 @@ func (s *station) handle(msg *message.Message) ([]*message.Message, error) {
 	return s.then(run, msg)
 }
 
-func (s *station) note(msg *message.Message) (run int) {
+func (s *tally) note(id string, tx *sql.Tx) (run int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.runs[msg.UUID]++
-	s.txs[msg.UUID], _ = inbox.TxFromContext(msg.Context())
+	s.runs[id]++
+	s.txs[id] = tx
 
-	return s.runs[msg.UUID]
+	return s.runs[id]
 }
 
 // effect writes a row for the message's event.
 func effect(db *testdb.DB, msg *message.Message) error {
 	ev, _ := inbox.EventFromContext(msg.Context())
 
-	tx, ok := inbox.TxFromContext(msg.Context())
-	if !ok {
-		return errors.New("the handler has no transaction")
-	}
-
-	return db.WriteEffect(context.WithoutCancel(msg.Context()), tx, ev.ID)
+	return db.WriteEffectInTx(context.WithoutCancel(msg.Context()), ev.ID)
 }
 
-func (s *station) requireRuns(t testing.TB, want map[string]int) {
+func (s *tally) requireRuns(t testing.TB, want map[string]int) {
 	t.Helper()
 
 	s.mu.Lock()
@@ -106,7 +110,7 @@ func (s *station) requireRuns(t testing.TB, want map[string]int) {
 }
 
 // requireShared fails unless the last runs for these events were in the same transaction.
-func (s *station) requireShared(t testing.TB, ids ...string) {
+func (s *tally) requireShared(t testing.TB, ids ...string) {
 	t.Helper()
 
 	s.mu.Lock()
@@ -145,6 +149,27 @@ func (s *station) deliver(msg *message.Message) (r result) {
 	return r
 }
 
+func (s *station) deliverAsync(msg *message.Message) chan result {
+	done := make(chan result, 1)
+
+	go func() { done <- s.deliver(msg) }()
+
+	return done
+}
+
+// block makes the handler of an event wait until release is closed.
+func (s *station) block(id string) (began, release chan struct{}) {
+	began, release = make(chan struct{}), make(chan struct{})
+	s.then = only(id, func(int, *message.Message) ([]*message.Message, error) {
+		close(began)
+		<-release
+
+		return nil, nil
+	})
+
+	return began, release
+}
+
 // together delivers messages at the same time: all of them wait for a transaction before the first is handled.
 func (s *station) together(t testing.TB, messages ...*message.Message) []result {
 	t.Helper()
@@ -165,13 +190,9 @@ type queue struct {
 func (s *station) enqueue(t testing.TB, messages ...*message.Message) *queue {
 	t.Helper()
 
-	q := &queue{gate: &gate{entered: make(chan struct{}), open: make(chan struct{})}, passed: make(chan result, 1)}
-
-	go func() {
-		msg := message.NewMessage("gate-"+watermill.NewUUID(), nil)
-		msg.SetContext(context.WithValue(context.Background(), gateKey{}, q.gate))
-		q.passed <- s.deliver(msg)
-	}()
+	q := &queue{gate: &gate{entered: make(chan struct{}), open: make(chan struct{})}}
+	ctx := context.WithValue(context.Background(), gateKey{}, q.gate)
+	q.passed = s.deliverAsync(message.NewMessageWithContext(ctx, "gate-"+watermill.NewUUID(), nil))
 
 	require.Await(t, "the gate's handler", q.gate.entered)
 
@@ -189,9 +210,7 @@ func (s *station) wait(t testing.TB, msg *message.Message) chan result {
 	ctx, waits := running.NotifyWait(msg.Context())
 	msg.SetContext(ctx)
 
-	done := make(chan result, 1)
-
-	go func() { done <- s.deliver(msg) }()
+	done := s.deliverAsync(msg)
 
 	require.Await(t, "a message to wait", waits)
 
@@ -240,14 +259,7 @@ func deliveries(ids ...string) []*message.Message {
 }
 
 // numbered returns the ids e1, e2, and so on.
-func numbered(n int) []string {
-	ids := make([]string, n)
-	for i := range ids {
-		ids[i] = fmt.Sprintf("e%d", i+1)
-	}
-
-	return ids
-}
+func numbered(n int) []string { return running.Numbered("e%d", n+1)[1:] }
 
 func times(n int, ids ...string) map[string]int {
 	runs := make(map[string]int)

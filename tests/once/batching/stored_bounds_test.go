@@ -31,24 +31,18 @@ func storeOrdered(t testing.TB, db *testdb.DB, ids ...string) {
 	t.Helper()
 
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
-	sub, err := db.New(t).Subscriber(billing, broker, inbox.WithOrderingKey(func(msg *message.Message) string { return msg.UUID[:1] }))
-	require.OK(t, err)
-
-	_, err = sub.Subscribe(context.Background(), "orders")
-	require.OK(t, err)
+	_, stop := fixture.Subscribe(t, db.New(t), broker, inbox.WithOrderingKey(func(msg *message.Message) string { return msg.UUID[:1] }))
 
 	for i, id := range ids {
 		require.OK(t, broker.Publish("orders", delivery(id)))
 		require.Eventually(t, id+" is stored", func() bool { return db.Count(t, "inbox_payloads") == i+1 })
 	}
 
-	require.OK(t, sub.Close())
+	stop()
 }
 
 func TestCallsOfInTxInABatch(t *testing.T) {
 	t.Parallel()
-
-	nothing := func(string, *sql.Tx) error { return nil }
 
 	testdb.ForEachDialect(t, "work on a pool with one connection", func(t *testing.T, db *testdb.DB) {
 		w := startWorkerWith(t, db, 1, nil, nil, "e1", "e2", "e3")
@@ -77,9 +71,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 			return nil
 		}, "e1", "e2", "e3")
 
-		if results["e2"] == nil {
-			t.Error("nobody is told")
-		}
+		require.Equal(t, "the aborting call fails", results["e2"] != nil, true)
 
 		requireDone(t, results, "e1", "e3")
 		db.RequireOnce(t, "e1", "e3")
@@ -89,11 +81,7 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "do not wait for as long as a statement of another call does", func(t *testing.T, db *testdb.DB) {
 		db.Exec(t, "CREATE TABLE "+db.Table("accounts")+" AS SELECT 1 AS id")
 
-		locking, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		_, err = locking.ExecContext(t.Context(), "SELECT id FROM "+db.Table("accounts")+" FOR UPDATE")
-		require.OK(t, err)
+		locking := db.Hold(t, "SELECT id FROM "+db.Table("accounts")+" FOR UPDATE")
 
 		w := startWorker(t, db, nil, "e1", "e2", "e3")
 		others := make(chan struct{}, 2)
@@ -174,25 +162,12 @@ func TestCallsOfInTxInABatch(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.Postgres, "lose no update at SERIALIZABLE", func(t *testing.T, db *testdb.DB) {
-		db.Exec(t, "CREATE TABLE "+db.Table("total")+" (n integer)")
-		db.Exec(t, "INSERT INTO "+db.Table("total")+" VALUES (0)")
+		increment := newTotal(t, db)
 
-		serializable := []inbox.Option{
-			inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable}),
-		}
-		add := func(_ string, tx *sql.Tx) error {
-			var n int
-			if err := tx.QueryRow("SELECT n FROM " + db.Table("total")).Scan(&n); err != nil {
-				return err
-			}
-
-			_, err := tx.Exec(db.Bind("UPDATE "+db.Table("total")+" SET n = $1"), n+1)
-
-			return err
-		}
+		add := func(_ string, tx *sql.Tx) error { return increment(context.Background(), tx) }
 
 		ids := numbered(12)
-		w := startWorkerWith(t, db, 6, serializable, nil, ids...)
+		w := startWorkerWith(t, db, 6, []inbox.Option{serializable}, nil, ids...)
 		requireDone(t, w.together(t, add, ids...), ids...)
 		require.Equal(t, "total", db.Int(t, "SELECT n FROM "+db.Table("total")), len(ids))
 		db.RequireOnce(t, ids...)
@@ -210,7 +185,7 @@ func TestStoredMessagesUnderTheMiddlewareInABatch(t *testing.T) {
 		s.requireShared(t, "e1", "e2")
 		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 2)
 
-		s.then = only("e4", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
+		s.then = only("e4", broken)
 		results := s.together(t, stored["e3"], stored["e4"], delivery("e5"))
 		requireOK(t, []result{results[0], results[2]})
 		require.ErrorIs(t, results[1].err, errBroken)

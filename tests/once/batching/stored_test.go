@@ -30,8 +30,7 @@ type worker struct {
 	messages map[string]*message.Message // as dispatched
 	gates    []string
 
-	mu  sync.Mutex
-	txs map[string]*sql.Tx
+	*tally
 
 	stop func() // also called at the end of the test; call it before another worker starts, or they share the messages
 }
@@ -48,7 +47,7 @@ func startWorkerWith(
 ) *worker {
 	t.Helper()
 
-	w := &worker{db: db, pool: another(t, db), txs: make(map[string]*sql.Tx)}
+	w := &worker{db: db, pool: another(t, db), tally: newTally()}
 	w.pool.SetMaxOpenConns(connections)
 
 	places := min(4, connections)
@@ -153,9 +152,7 @@ func (w *worker) inTx(id string, then func(id string, tx *sql.Tx) error) (err er
 	}()
 
 	return inbox.InTx(w.messages[id].Context(), func(tx *sql.Tx) error {
-		w.mu.Lock()
-		w.txs[id] = tx
-		w.mu.Unlock()
+		w.note(id, tx)
 
 		if joined, ok := inbox.TxFromContext(w.messages[id].Context()); !ok || joined != tx {
 			return fmt.Errorf("the context of %s has another transaction", id)
@@ -187,35 +184,21 @@ func waiting(label string) (n int) {
 	return n
 }
 
-func (w *worker) requireShared(t testing.TB, ids ...string) {
-	t.Helper()
-
-	for _, id := range ids {
-		if w.txs[id] == nil || w.txs[id] != w.txs[ids[0]] {
-			t.Fatalf("events %s and %s have not shared a transaction", ids[0], id)
-		}
-	}
-}
-
 func (w *worker) requireProcessed(t testing.TB, want int) {
 	t.Helper()
 	require.Equal(t, "processed events", w.db.Int(t, "SELECT count(*) FROM "+w.db.Table("inbox")+" WHERE processed_at IS NOT NULL"), want)
 }
 
+func nothing(string, *sql.Tx) error { return nil }
+
 func TestCallsOfInTxTogether(t *testing.T) {
 	t.Parallel()
-
-	nothing := func(string, *sql.Tx) error { return nil }
 
 	testdb.ForEachDialect(t, "share a transaction, which completes all messages", func(t *testing.T, db *testdb.DB) {
 		ids := numbered(20)
 		w := startWorker(t, db, nil, ids...)
 
-		for id, err := range w.together(t, nothing, ids...) {
-			if err != nil {
-				t.Errorf("%s: %v", id, err)
-			}
-		}
+		requireDone(t, w.together(t, nothing, ids...), ids...)
 
 		w.requireShared(t, ids...)
 		db.RequireOnce(t, ids...)
@@ -250,9 +233,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 		require.ErrorNames(t, results["e3"], "oops")
 		require.ErrorIs(t, results["e4"], inbox.ErrSkip)
 
-		for _, id := range []string{"e1", "e6", "e7"} {
-			require.OK(t, results[id])
-		}
+		requireDone(t, results, "e1", "e6", "e7")
 
 		effects := db.Effects(t)
 		for _, id := range []string{"e1", "e6", "e7"} {
@@ -297,8 +278,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 			"(SELECT inbox.key FROM "+db.Table("inbox")+" WHERE event_id = 'e2')")
 		results := w.together(t, nothing, "e1", "e2", "e3")
 		require.ErrorIs(t, results["e2"], inbox.ErrLeaseLost)
-		require.OK(t, results["e1"])
-		require.OK(t, results["e3"])
+		requireDone(t, results, "e1", "e3")
 		w.requireShared(t, "e1", "e3")
 		db.RequireOnce(t, "e1", "e3")
 		w.requireProcessed(t, 2)
