@@ -17,28 +17,16 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// returningTopic is a broker that comes back just after its next refusal, once returns is set.
-type returningTopic struct {
-	fixture.Invoicing
+// leaveBacklog saves three pages of outputs for one topic, and a last output for another topic. It leaves broker down.
+func leaveBacklog(t *testing.T, broker *running.Recorder) (_ *inbox.Inbox, ids []string) {
+	broker.FailWith(fixture.ErrBrokerDown)
 
-	returns atomic.Bool
-}
-
-func (r *returningTopic) Publish(topic string, messages ...*message.Message) error {
-	defer r.Down.Store(!r.returns.Load())
-
-	return r.Invoicing.Publish(topic, messages...)
-}
-
-// leaveBacklog saves three pages of outputs for one topic, and a last output for another topic. broker must be down.
-func leaveBacklog(t *testing.T, broker message.Publisher) (_ *inbox.Inbox, ids []string) {
 	db := testdb.Open(t, testdb.Default())
 	db.SetDuration(t, "Resend", 30*time.Millisecond)
 
 	s, ids := fixture.New(t, db, fixture.Consumer("billing")), running.Numbered("%03d", 301)
 
-	events, err := s.Inbox.Publisher("events", broker)
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, s.Inbox, "events", broker)
 
 	for i, id := range ids {
 		<-time.After(time.Millisecond) // the resolution of SQLite's clock, which orders the rows
@@ -57,15 +45,14 @@ func leaveBacklog(t *testing.T, broker message.Publisher) (_ *inbox.Inbox, ids [
 func TestABlockedPassTriesItsTopicAgainBeforeItHasReadAllRows(t *testing.T) {
 	t.Parallel()
 
-	broker := new(returningTopic)
-	broker.Down.Store(true)
+	broker := new(running.Recorder)
 	ib, ids := leaveBacklog(t, broker)
 
-	broker.returns.Store(true)
+	broker.FailNext(1, fixture.ErrBrokerDown) // it comes back just after its next refusal
 	fixture.StartUpkeep(t, ib)
 
-	require.Eventually(t, "all outputs have gone out", func() bool { return len(broker.Sent()) >= len(ids) })
-	require.Equal(t, "their order", broker.Sent(), ids)
+	require.Eventually(t, "all outputs have gone out", func() bool { return len(broker.UUIDs()) >= len(ids) })
+	require.Equal(t, "their order", broker.UUIDs(), ids)
 }
 
 func TestAProcessWithABrokenPublisherLetsAnotherResend(t *testing.T) {
@@ -86,32 +73,24 @@ func TestAProcessWithABrokenPublisherLetsAnotherResend(t *testing.T) {
 	})
 }
 
-// throttledTopic refuses every second message of the topic "topic0".
-type throttledTopic struct {
-	fixture.Invoicing
-
-	calls atomic.Int64
-}
-
-func (r *throttledTopic) Publish(topic string, messages ...*message.Message) error {
-	if topic == "topic0" && r.calls.Add(1)%2 == 1 {
-		return fixture.ErrBrokerDown
-	}
-
-	return r.Invoicing.Publish(topic, messages...)
-}
-
 func TestAThrottledTopicDoesNotStarveALaterTopic(t *testing.T) {
 	t.Parallel()
 
-	broker := new(throttledTopic)
-	broker.Down.Store(true)
+	var calls atomic.Int64
+
+	broker := &running.Recorder{Before: func(topic string, _ ...*message.Message) error {
+		if topic == "topic0" && calls.Add(1)%2 == 1 { // every second message
+			return fixture.ErrBrokerDown
+		}
+
+		return nil
+	}}
 	ib, ids := leaveBacklog(t, broker)
 
-	broker.Down.Store(false)
+	broker.FailWith(nil)
 	fixture.StartUpkeep(t, ib)
 
 	last := ids[len(ids)-1]
-	require.Eventually(t, "the last output has gone out", func() bool { return slices.Contains(broker.Sent(), last) })
-	require.Equal(t, "it has waited for only a few passes", slices.Index(broker.Sent(), last) < 10, true)
+	require.Eventually(t, "the last output has gone out", func() bool { return slices.Contains(broker.UUIDs(), last) })
+	require.Equal(t, "it has waited for only a few passes", slices.Index(broker.UUIDs(), last) < 10, true)
 }

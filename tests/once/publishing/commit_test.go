@@ -11,7 +11,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -19,8 +21,7 @@ func TestCommit(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.All, "messages go out after the commit, in order, and not again for a duplicate", withService(func(t *testing.T, s *service) {
-		commands, err := s.Inbox.Publisher("commands", s.broker)
-		require.OK(t, err)
+		commands := fixture.NewPublisher(t, s.Inbox, "commands", s.broker)
 
 		s.broker.before = func(*message.Message) error { // as a receiver reads the row
 			return s.QueryRow("SELECT event FROM " + s.Table("effects")).Scan(new(string))
@@ -83,8 +84,7 @@ func TestCommit(t *testing.T) {
 	onOneDialect(t, "a failed InTx does not silently drop the message of another goroutine", func(t *testing.T, s *service) {
 		err := s.Handle("e1", func(ctx context.Context) error {
 			_ = inbox.InTx(ctx, func(*sql.Tx) error {
-				published := make(chan error)
-				go func() { published <- s.publish(ctx, "whose?") }()
+				published := running.Go(func() error { return s.publish(ctx, "whose?") })
 
 				return errors.Join(<-published, errFailed)
 			})

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -159,8 +160,7 @@ func TestContexts(t *testing.T) {
 			}
 		}
 
-		chained, err := other.Inbox.Publisher("events", s.events)
-		require.OK(t, err)
+		chained := fixture.NewPublisher(t, other.Inbox, "events", s.events)
 		require.ErrorIs(t, s.Handle("e1", failAfter(chained)), errFailed)
 		require.ErrorIs(t, other.Handle("e1", failAfter(chained)), errFailed)
 		s.broker.require(t)

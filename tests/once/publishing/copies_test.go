@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -49,8 +50,7 @@ func TestACopyThatWouldBeSkippedIsRefused(t *testing.T) {
 		onOneDialect(t, name, func(t *testing.T, s *service) {
 			s = newServiceWithoutPublisher(t, s.DB, c.options...)
 
-			events, err := s.Inbox.Publisher("events", named{s.broker, c.client})
-			require.OK(t, err)
+			events := fixture.NewPublisher(t, s.Inbox, "events", named{s.broker, c.client})
 
 			source, router, results := running.NewBroker(), message.NewDefaultRouter(nil), make(chan error, 1)
 			router.AddConsumerHandler("billing", "orders", kafkaSubscriber{source}, func(msg *message.Message) error {

@@ -54,10 +54,7 @@ func (s *service) decorate(t *testing.T, outside bool, change func(*message.Mess
 		return s
 	}
 
-	var err error
-
-	s.events, err = s.Inbox.Publisher("events", decorated{s.broker, change})
-	require.OK(t, err)
+	s.events = fixture.NewPublisher(t, s.Inbox, "events", decorated{s.broker, change})
 
 	return s
 }

@@ -64,10 +64,7 @@ func (register registration) start(t *testing.T, s *service, isWrapped bool) run
 	var pub message.Publisher = byMetadata{s.broker}
 
 	if isWrapped {
-		var err error
-
-		pub, err = s.Inbox.Publisher("by metadata", pub)
-		require.OK(t, err)
+		pub = fixture.NewPublisher(t, s.Inbox, "by metadata", pub)
 	}
 
 	source, router := running.NewBroker(), message.NewDefaultRouter(nil)

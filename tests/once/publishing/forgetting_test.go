@@ -3,6 +3,7 @@ package publishing_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,16 +41,7 @@ func TestADuplicatePublishesNothing(t *testing.T) {
 	withTiming(t, neverSaving, "at once in the same process, also beside the first delivery", func(t *testing.T, s *service) {
 		source := s.route(t, s.broker, s.publishAndReturn)
 
-		var deliveries []*message.Message
-
-		for range 6 {
-			deliveries = append(deliveries, message.NewMessage("e1", nil))
-			source <- deliveries[len(deliveries)-1]
-		}
-
-		for _, msg := range deliveries {
-			require.Await(t, "the ack", msg.Acked())
-		}
+		source.DeliverIDs(t, slices.Repeat([]string{"e1"}, 6)...)
 
 		s.broker.require(t, "paid:1", "invoices:invoice")
 		require.Equal(t, "rows before Close", s.Count(t, "inbox_outputs"), 1)
@@ -138,8 +130,7 @@ func TestForgettingLosesNothing(t *testing.T) {
 		require.OK(t, err)
 
 		other := newService(t, s.DB)
-		other.broker.refuse("second", 1)
-		require.ErrorIs(t, other.Handle("e1", func(ctx context.Context) error { return other.publish(ctx, "second") }), errBrokerDown)
+		other.leaveUnsent(t, "second")
 
 		require.OK(t, s.events.Close())
 		require.OK(t, other.Handle("e1", mustNotRun))
@@ -176,38 +167,15 @@ func TestForgettingLosesNothing(t *testing.T) {
 	})
 
 	withTiming(t, neverSaving, "Retry gets the returned messages again after a later middleware has failed", func(t *testing.T, s *service) {
-		failed := false
-		failOnce := func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				outputs, err := h(msg)
-				if !failed {
-					failed = true
-
-					return nil, errFailed
-				}
-
-				return outputs, err
-			}
-		}
+		failOnce := endOnce(dropAndFail)
 
 		require.Equal(t, "acked", deliver(t, s.route(t, s.broker, returnInvoice, middleware.Retry{MaxRetries: 1}.Middleware, failOnce), "e1"), true)
 		s.broker.require(t, "invoices:invoice")
 	})
 
 	onOneDialect(t, "a PoisonQueue's ack does not count for an inbox inside a failed handler", func(t *testing.T, s *service) {
-		inner, failed := newServiceWithoutPublisher(t, testdb.Open(t, testdb.SQLite)), false
-		nested := inner.Inbox.Middleware(returnInvoice)
-
-		source := s.route(t, s.broker, func(msg *message.Message) ([]*message.Message, error) {
-			outputs, err := nested(msg)
-			if !failed {
-				failed = true
-
-				return nil, errFailed
-			}
-
-			return outputs, err
-		}, newPoisonQueue(t))
+		inner := newServiceWithoutPublisher(t, testdb.Open(t, testdb.SQLite))
+		source := s.route(t, s.broker, endOnce(dropAndFail)(inner.Inbox.Middleware(returnInvoice)), newPoisonQueue(t))
 
 		s.finish(t, source, "e1")
 		s.finish(t, source, "e1")
@@ -218,41 +186,30 @@ func TestForgettingLosesNothing(t *testing.T) {
 		s.SetTiming(t, func(d *timing.Durations) { d.Publish = time.Millisecond })
 
 		s = newServiceWithoutPublisher(t, s.DB)
-		hanging := &hangsOnce{Publisher: s.broker, entered: make(chan struct{}), release: make(chan struct{})}
+		entered, release := make(chan struct{}), make(chan struct{})
+		events := fixture.NewPublisher(t, s.Inbox, "events", running.PublisherFunc(func(topic string, messages ...*message.Message) error {
+			select {
+			case <-entered:
+				return s.broker.Publish(topic, messages...)
+			default: // the first call hangs, and passes nothing on
+				close(entered)
+				<-release
 
-		events, err := s.Inbox.Publisher("events", hanging)
-		require.OK(t, err)
+				return nil
+			}
+		}))
 
 		require.OK(t, running.Concurrently(2, func(i int) error {
 			if i == 0 {
 				return s.Handle("e1", func(ctx context.Context) error { return events.Publish("paid", newMessage(ctx, "1")) })
 			}
 
-			defer close(hanging.release)
-			<-hanging.entered
+			defer close(release)
+			<-entered
 
 			return s.Handle("e1", mustNotRun)
 		}))
 		s.broker.require(t, "paid:1")
 		s.awaitForgotten(t)
 	})
-}
-
-// hangsOnce is a publisher whose first call waits for release, and passes nothing on.
-type hangsOnce struct {
-	message.Publisher
-
-	entered, release chan struct{}
-}
-
-func (h *hangsOnce) Publish(topic string, messages ...*message.Message) error {
-	select {
-	case <-h.entered:
-		return h.Publisher.Publish(topic, messages...)
-	default:
-		close(h.entered)
-		<-h.release
-
-		return nil
-	}
 }

@@ -139,10 +139,7 @@ var billingOfOrders = []inbox.Option{fixture.Consumer("billing"), fixture.Source
 func (s *service) addPublisher(t *testing.T) {
 	t.Helper()
 
-	var err error
-
-	s.events, err = s.Inbox.Publisher("events", s.broker)
-	require.OK(t, err)
+	s.events = fixture.NewPublisher(t, s.Inbox, "events", s.broker)
 }
 
 // withService gives the test a new service on its database.
@@ -155,12 +152,19 @@ func withService(test func(t *testing.T, s *service)) testdb.Test {
 // onOneDialect runs a test whose outcome does not depend on SQL.
 func onOneDialect(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
 	t.Helper()
-	testdb.ForEach(t, []testdb.Engine{testdb.Default()}, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
+	testdb.ForEach(t, []testdb.Engine{testdb.Default()}, sentence, withService(test))
 }
 
 // publish publishes a new message to the topic "paid".
 func (s *service) publish(ctx context.Context, payload string) error {
 	return s.events.Publish("paid", newMessage(ctx, payload))
+}
+
+// leaveUnsent commits the event e1 with a message that the broker refuses once.
+func (s *service) leaveUnsent(t *testing.T, payload string) {
+	t.Helper()
+	s.broker.refuse(payload, 1)
+	require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return s.publish(ctx, payload) }), errBrokerDown)
 }
 
 // awaitForgotten waits until the database has no outputs.
@@ -241,7 +245,7 @@ func returnInvoice(msg *message.Message) ([]*message.Message, error) {
 func newPoisonQueue(t *testing.T) message.HandlerMiddleware {
 	t.Helper()
 
-	poisonQueue, err := middleware.PoisonQueue(&broker{}, "poison")
+	poisonQueue, err := middleware.PoisonQueue(running.Failing(nil), "poison")
 	require.OK(t, err)
 
 	return poisonQueue
@@ -254,15 +258,7 @@ func deliver(t *testing.T, source running.Broker, id string) (acked bool) {
 	msg := message.NewMessage(id, nil)
 	source <- msg
 
-	select {
-	case <-msg.Acked():
-		return true
-	case <-msg.Nacked():
-	case <-time.After(require.Patience):
-		t.Fatalf("%s was neither acked nor nacked", id)
-	}
-
-	return false
+	return running.AwaitAnswer(t, msg)
 }
 
 // finish delivers an event until it is acked, and waits until no message is stored.
@@ -270,15 +266,4 @@ func (s *service) finish(t *testing.T, source running.Broker, id string) {
 	t.Helper()
 	require.Eventually(t, "the ack of "+id, func() bool { return deliver(t, source, id) })
 	s.AwaitEmptyQueue(t)
-}
-
-// countCalls returns a middleware that counts the calls of a handler.
-func countCalls(calls chan<- struct{}) message.HandlerMiddleware {
-	return func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			calls <- struct{}{}
-
-			return h(msg)
-		}
-	}
 }

@@ -16,8 +16,7 @@ func TestOperating(t *testing.T) {
 	with := func(sentence string, test func(t *testing.T, s *service)) {
 		testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
 			s := newService(t, db)
-			s.broker.refuse("personal", 1)
-			require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return s.publish(ctx, "personal") }), errBrokerDown)
+			s.leaveUnsent(t, "personal")
 			test(t, s)
 		})
 	}

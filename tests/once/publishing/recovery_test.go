@@ -51,8 +51,7 @@ func TestRecovery(t *testing.T) {
 		})
 
 		onOneDialect(t, m.name+": an unknown publisher is an error until the process has it", func(t *testing.T, first *service) {
-			first.broker.refuse("1", 1)
-			require.ErrorIs(t, first.Handle("e1", func(ctx context.Context) error { return first.publish(ctx, "1") }), errBrokerDown)
+			first.leaveUnsent(t, "1")
 
 			s := newServiceWithoutPublisher(t, first.DB)
 			source := s.consume(t, m, func(msg *message.Message) error { return mustNotRun(msg.Context()) })
@@ -119,10 +118,8 @@ type childSpec struct {
 	Direct bool // the middleware alone
 }
 
-// killer is a publisher that kills its process.
-type killer struct{ message.Publisher }
-
-func (killer) Publish(string, ...*message.Message) error {
+// kill is a publisher that kills its process.
+func kill(string, ...*message.Message) error {
 	self, err := os.FindProcess(os.Getpid())
 	if err != nil {
 		return err
@@ -144,7 +141,7 @@ func dieInPublish(spec childSpec) error {
 	}
 
 	source, router := running.NewBroker(), message.NewDefaultRouter(nil)
-	events, publisherErr := ib.Publisher("events", killer{})
+	events, publisherErr := ib.Publisher("events", running.PublisherFunc(kill))
 	subscriber, err := ib.Subscriber("billing", source, inbox.WithLease(time.Second))
 
 	if err = errors.Join(publisherErr, err); err != nil {
@@ -181,11 +178,16 @@ func TestAfterSIGKILLAStoredEventPublishesWithoutReachingItsHandler(t *testing.T
 	db := testdb.Open(t, testdb.PGX)
 	db.SetTiming(t, func(d *timing.Durations) { d.Poll = 50 * time.Millisecond })
 
-	s, calls := newService(t, db), make(chan struct{}, 100)
+	s, calls := newService(t, db), new(atomic.Int32)
+	countCalls := running.Before(func(*message.Message) error {
+		calls.Add(1)
+
+		return nil
+	})
 	crashInPublish(t, db, false)
 
-	s.consume(t, mode{stored: true, inTx: true}, func(msg *message.Message) error { return mustNotRun(msg.Context()) }, countCalls(calls))
+	s.consume(t, mode{stored: true, inTx: true}, func(msg *message.Message) error { return mustNotRun(msg.Context()) }, countCalls)
 	s.AwaitEmptyQueue(t)
 	s.broker.require(t, "paid:1")
-	require.Equal(t, "calls of the handler", len(calls), 0)
+	require.Equal(t, "calls of the handler", calls.Load(), 0)
 }

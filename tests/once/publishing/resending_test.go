@@ -48,17 +48,12 @@ func TestRunPublishesWhenNoRedeliveryComes(t *testing.T) {
 		accept()
 		s.awaitForgotten(t)
 
-		for i, id := range ids {
-			ids[i] = "paid:" + id
-		}
-
-		s.broker.require(t, ids...)
+		s.broker.require(t, running.Numbered("paid:e%d", len(ids))...)
 		require.Equal(t, "log lines", s.Log.Count("resend-failed"), 1)
 	})
 
 	withTiming(t, resendingSoon, "in a process that has the publisher, and does not do the upkeep", func(t *testing.T, s *service) {
-		s.broker.refuse("1", 1)
-		require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return s.publish(ctx, "1") }), errBrokerDown)
+		s.leaveUnsent(t, "1")
 
 		tool, other := newServiceWithoutPublisher(t, s.DB), newService(t, s.DB)
 		fixture.StartUpkeep(t, tool.Inbox)
@@ -241,8 +236,7 @@ func TestWithoutThePlugin(t *testing.T) {
 		db.SetTiming(t, func(d *timing.Durations) { d.Resend, d.Silence = time.Hour, time.Hour })
 
 		billing := newService(t, db)
-		billing.broker.refuse("invoice", 1)
-		require.ErrorIs(t, billing.Handle("e1", func(ctx context.Context) error { return billing.publish(ctx, "invoice") }), errBrokerDown)
+		billing.leaveUnsent(t, "invoice")
 
 		fixture.StartUpkeep(t, billing.Inbox)
 		require.Eventually(t, "a heartbeat", func() bool {
@@ -254,8 +248,7 @@ func TestWithoutThePlugin(t *testing.T) {
 		db.SetTiming(t, resendingSoon)
 
 		shipping := newService(t, db, fixture.Consumer("shipping"))
-		shipping.broker.refuse("label", 1)
-		require.ErrorIs(t, shipping.Handle("e1", func(ctx context.Context) error { return shipping.publish(ctx, "label") }), errBrokerDown)
+		shipping.leaveUnsent(t, "label")
 
 		fixture.StartUpkeep(t, shipping.Inbox)
 		require.Eventually(t, "a message", func() bool { return len(shipping.broker.all()) > 0 })

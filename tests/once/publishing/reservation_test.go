@@ -24,6 +24,8 @@ import (
 // neverExpiring makes a test fail if a duplicate waits for the whole reservation.
 func neverExpiring(d *timing.Durations) { d.Reservation = time.Hour }
 
+func withoutSaving(d *timing.Durations) { d.Reservation, d.Forget = time.Hour, time.Hour }
+
 // raceDuplicate delivers an event to first, and to a second process while first is about to publish.
 func raceDuplicate(t *testing.T, first *service, opts ...inbox.Option) {
 	t.Helper()
@@ -110,8 +112,6 @@ func TestADuplicateDoesNotWaitForMessagesThatStaySaved(t *testing.T) {
 		}
 	})
 
-	withoutSaving := func(d *timing.Durations) { d.Reservation, d.Forget = time.Hour, time.Hour }
-
 	withTiming(t, withoutSaving, "outside a router", func(t *testing.T, s *service) {
 		for _, process := range []*service{s, newService(t, s.DB)} {
 			outputs, err := process.Inbox.Middleware(returnInvoice)(message.NewMessage("e1", nil))
@@ -139,12 +139,12 @@ func newCountedService(t *testing.T, db *testdb.DB, change func(*timing.Duration
 	connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
 	require.OK(t, err)
 
-	counted := *db
-	counted.DB = sql.OpenDB(connector)
-	t.Cleanup(func() { require.OK(t, errors.Join(counted.Close(), connector.CloseIdle())) })
+	t.Cleanup(func() { require.OK(t, connector.CloseIdle()) })
+
+	counted := db.WithPool(t, sql.OpenDB(connector))
 	counted.SetTiming(t, change)
 
-	return newService(t, &counted), connector
+	return newService(t, counted), connector
 }
 
 func (s *service) handleAndPublish(id string) error {
@@ -155,7 +155,6 @@ func TestAReservationIsCheap(t *testing.T) {
 	t.Parallel()
 
 	engines := []testdb.Engine{testdb.Default()}
-	withoutSaving := func(d *timing.Durations) { d.Reservation, d.Forget = time.Hour, time.Hour }
 
 	testdb.ForEach(t, engines, "for a delivery whose commit got no answer", func(t *testing.T, db *testdb.DB) {
 		s, connector := newCountedService(t, db, withoutSaving)
