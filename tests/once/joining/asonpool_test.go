@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
@@ -170,7 +169,7 @@ func TestAStepOfOnce(t *testing.T) {
 
 	withClients(t, testdb.Servers, "may write in InTx", func(t *testing.T, s *service, _ client) {
 		countCalls(t, s, func(ctx context.Context) error {
-			return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "paid") })
+			return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "paid") })
 		})
 		s.RequireOnce(t, "paid")
 	})
@@ -183,9 +182,7 @@ func TestAStepOfOnce(t *testing.T) {
 	})
 
 	on(t, []testdb.Engine{testdb.PGX}, "may write in a batch or a COPY of pgx", func(t *testing.T, s *service) {
-		raw, err := pgxpool.New(t.Context(), s.DSN)
-		require.OK(t, err)
-		t.Cleanup(raw.Close)
+		raw := openPgxPool(t, s.DSN)
 
 		pool := pgxinbox.NewPool(s.Inbox, raw)
 		s.SetMaxOpenConns(3)
@@ -222,14 +219,14 @@ func TestAnImplicitCommit(t *testing.T) {
 	for name, fail := range map[string]func(ctx context.Context, s *service) error{
 		"a failure": func(context.Context, *service) error { return errFailed },
 		"an ignored failure of the session": func(ctx context.Context, s *service) error {
-			_ = s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "own"), s.write(ctx, "other"), errFailed) })
+			_ = s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.WriteEffect(ctx, tx, "own"), s.Write(ctx, "other"), errFailed) })
 
 			return nil
 		},
 	} {
 		inBothModes(t, []testdb.Engine{testdb.MySQL}, "does not record an event before "+name, func(t *testing.T, s *service) {
 			rebuild := func(ctx context.Context) error {
-				return cmp.Or(errorOf(s.joined.ExecContext(ctx, "TRUNCATE "+s.Table("effects"))), s.write(ctx, "rebuilt"))
+				return cmp.Or(errorOf(s.joined.ExecContext(ctx, "TRUNCATE "+s.Table("effects"))), s.Write(ctx, "rebuilt"))
 			}
 
 			s.requireOnPool(t, rebuild, "rebuilt")
@@ -237,7 +234,7 @@ func TestAnImplicitCommit(t *testing.T) {
 			errs := s.redeliver(
 				func(ctx context.Context) error { return cmp.Or(rebuild(ctx), fail(ctx, s)) },
 				rebuild,
-				func(ctx context.Context) error { return s.write(ctx, "duplicate") },
+				func(ctx context.Context) error { return s.Write(ctx, "duplicate") },
 			)
 			require.Equal(t, "the first attempt fails", errs[0] != nil, true)
 			require.OK(t, errors.Join(errs[1:]...))
@@ -250,22 +247,22 @@ func TestAnImplicitCommit(t *testing.T) {
 		locked := func(ctx context.Context) error {
 			err := errorOf(s.joined.ExecContext(ctx, "LOCK TABLES "+s.Table("effects")+" WRITE"))
 
-			return cmp.Or(err, s.write(ctx, "locked"), errorOf(s.joined.ExecContext(ctx, "UNLOCK TABLES")))
+			return cmp.Or(err, s.Write(ctx, "locked"), errorOf(s.joined.ExecContext(ctx, "UNLOCK TABLES")))
 		}
 
-		require.OK(t, errors.Join(s.redeliver(locked, func(ctx context.Context) error { return s.write(ctx, "duplicate") })...))
+		require.OK(t, errors.Join(s.redeliver(locked, func(ctx context.Context) error { return s.Write(ctx, "duplicate") })...))
 		s.RequireOnce(t, "locked")
 	})
 
 	inBothModes(t, []testdb.Engine{testdb.MySQL}, "lets a repository's transaction commit", func(t *testing.T, s *service) {
 		rebuild := func(ctx context.Context) error {
 			return s.transact(ctx, func(tx *sql.Tx) error {
-				return cmp.Or(s.writeWith(ctx, tx, "old"), errorOf(tx.ExecContext(ctx, "TRUNCATE "+s.Table("effects"))), s.writeWith(ctx, tx, "rebuilt"))
+				return cmp.Or(s.WriteEffect(ctx, tx, "old"), errorOf(tx.ExecContext(ctx, "TRUNCATE "+s.Table("effects"))), s.WriteEffect(ctx, tx, "rebuilt"))
 			})
 		}
 
 		s.requireOnPool(t, rebuild, "rebuilt")
-		require.OK(t, errors.Join(s.redeliver(rebuild, func(ctx context.Context) error { return s.write(ctx, "duplicate") })...))
+		require.OK(t, errors.Join(s.redeliver(rebuild, func(ctx context.Context) error { return s.Write(ctx, "duplicate") })...))
 		s.RequireOnce(t, "rebuilt")
 	})
 }

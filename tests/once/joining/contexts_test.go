@@ -15,7 +15,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -28,18 +30,18 @@ func TestContexts(t *testing.T) {
 
 			require.OK(t, unlessOnPurpose(s.handle(t, func(ctx context.Context) error {
 				stale = context.WithoutCancel(ctx)
-				inbox.AfterCommit(ctx, func(ctx context.Context) { _ = s.write(ctx, "after commit") })
+				inbox.AfterCommit(ctx, func(ctx context.Context) { _ = s.Write(ctx, "after commit") })
 
 				return outcome
 			})))
 
 			if outcome != nil {
-				require.ErrorIs(t, s.write(stale, "late"), sql.ErrTxDone)
+				require.ErrorIs(t, s.Write(stale, "late"), sql.ErrTxDone)
 				require.ErrorNames(t, s.read(stale), "has ended", "AfterCommit")
 				require.ErrorIs(t, s.transact(stale, func(*sql.Tx) error { return nil }), sql.ErrTxDone)
 			}
 
-			require.OK(t, s.write(inbox.WithoutTx(stale), fmt.Sprint("detached ", outcome == nil)))
+			require.OK(t, s.Write(inbox.WithoutTx(stale), fmt.Sprint("detached ", outcome == nil)))
 		}
 
 		s.RequireOnce(t, "after commit", "detached false", "detached true")
@@ -51,7 +53,7 @@ func TestContexts(t *testing.T) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			go func() {
 				n := 0
-				for s.write(ctx, "racing") == nil {
+				for s.Write(ctx, "racing") == nil {
 					n++
 				}
 
@@ -74,7 +76,7 @@ func TestContexts(t *testing.T) {
 				return errors.New("WithoutTx has a transaction")
 			}
 
-			return cmp.Or(s.write(ctx, "undone"), s.write(inbox.WithoutTx(ctx), "audit"), other.write(ctx, "a"), other.write(ctx, "b"), errFailed)
+			return cmp.Or(s.Write(ctx, "undone"), s.Write(inbox.WithoutTx(ctx), "audit"), other.Write(ctx, "a"), other.Write(ctx, "b"), errFailed)
 		}), errFailed)
 		s.RequireOnce(t, "audit", "a", "b")
 		other.requireWarnings(t, "another inbox", 1)
@@ -85,9 +87,9 @@ func TestContexts(t *testing.T) {
 		s.SetMaxOpenConns(2)
 
 		require.ErrorIs(t, s.handle(t, func(ctx context.Context) error {
-			_, err := inner.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				return nil, errors.Join(s.write(msg.Context(), "outer"), inner.write(msg.Context(), "inner"))
-			})(newMessage(ctx))
+			err := fixture.Handle(inner.Inbox, newMessage(ctx), func(ctx context.Context) error {
+				return errors.Join(s.Write(ctx, "outer"), inner.Write(ctx, "inner"))
+			})
 
 			return cmp.Or(err, errFailed)
 		}), errFailed)
@@ -96,7 +98,7 @@ func TestContexts(t *testing.T) {
 
 	on(t, testdb.All, "a handler joins although its message came with WithoutTx", func(t *testing.T, s *service) {
 		_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			return nil, cmp.Or(s.write(msg.Context(), "undone"), errFailed)
+			return nil, cmp.Or(s.Write(msg.Context(), "undone"), errFailed)
 		})(newMessage(inbox.WithoutTx(t.Context())))
 		require.ErrorIs(t, err, errFailed)
 		s.RequireOnce(t)
@@ -106,7 +108,7 @@ func TestContexts(t *testing.T) {
 		s.SetMaxOpenConns(2)
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			return s.eachRow(ctx, abc, func(step string) error {
-				_, err := inbox.Once(ctx, step, func(ctx context.Context) ([]byte, error) { return nil, s.write(ctx, step) })
+				_, err := inbox.Once(ctx, step, func(ctx context.Context) ([]byte, error) { return nil, s.Write(ctx, step) })
 
 				return err
 			})
@@ -117,34 +119,28 @@ func TestContexts(t *testing.T) {
 
 	everywhere(t, "a function of Batch joins", func(t *testing.T, s *service) {
 		batch := inbox.Batch(func(ctx context.Context, _ *sql.Tx, msgs []*message.Message) error {
-			return s.eachRow(ctx, abc, func(value string) error { return s.write(msgs[0].Context(), value) })
+			return s.eachRow(ctx, abc, func(value string) error { return s.Write(msgs[0].Context(), value) })
 		})
 		s.requireAtomic(t, func(ctx context.Context) error { return batch(newMessage(ctx)) }, "a", "b", "c")
 	})
 
 	everywhere(t, "a stored handler uses the pool before InTx, joins inside it, and fails after it", func(t *testing.T, s *service) {
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
-		sub, err := s.Inbox.Subscriber("billing", broker)
-		require.OK(t, err)
-
-		defer func() { require.OK(t, sub.Close()) }()
-
-		messages, err := sub.Subscribe(t.Context(), "orders")
-		require.OK(t, err)
+		messages, _ := fixture.Subscribe(t, s.Inbox, broker)
 		require.OK(t, broker.Publish("orders", newMessage(t.Context())))
 
 		msg := require.Await(t, "the stored message", messages)
 		defer msg.Ack()
 
 		ctx := msg.Context()
-		require.OK(t, errors.Join(s.read(ctx), s.write(inbox.WithoutTx(ctx), "on purpose")))
+		require.OK(t, errors.Join(s.read(ctx), s.Write(inbox.WithoutTx(ctx), "on purpose")))
 		s.requireWarnings(t, "inside inbox.InTx", 0)
-		require.OK(t, errors.Join(s.write(ctx, "early"), s.write(ctx, "early again")))
+		require.OK(t, errors.Join(s.Write(ctx, "early"), s.Write(ctx, "early again")))
 		s.requireWarnings(t, "inside inbox.InTx", 1)
 
-		require.ErrorIs(t, inbox.InTx(ctx, func(*sql.Tx) error { return cmp.Or(s.write(ctx, "undone"), errFailed) }), errFailed)
-		require.OK(t, inbox.InTx(ctx, func(*sql.Tx) error { return s.write(ctx, "joined") }))
-		require.ErrorIs(t, s.write(ctx, "late"), sql.ErrTxDone)
+		require.ErrorIs(t, inbox.InTx(ctx, func(*sql.Tx) error { return cmp.Or(s.Write(ctx, "undone"), errFailed) }), errFailed)
+		require.OK(t, inbox.InTx(ctx, func(*sql.Tx) error { return s.Write(ctx, "joined") }))
+		require.ErrorIs(t, s.Write(ctx, "late"), sql.ErrTxDone)
 		s.RequireOnce(t, "on purpose", "early", "early again", "joined")
 	})
 }
@@ -155,9 +151,9 @@ func TestOutsideHandlers(t *testing.T) {
 	on(t, testdb.All, "statements and transactions use the pool and release it", func(t *testing.T, s *service) {
 		ctx := t.Context()
 
-		require.OK(t, concurrently(4, func(i int) error {
+		require.OK(t, running.Concurrently(4, func(i int) error {
 			return errors.Join(s.joined.Ping(), s.read(ctx), s.transact(ctx, func(tx *sql.Tx) error {
-				return cmp.Or(s.writeWith(ctx, tx, strconv.Itoa(i)), []error{nil, errFailed}[i%2])
+				return cmp.Or(s.WriteEffect(ctx, tx, strconv.Itoa(i)), []error{nil, errFailed}[i%2])
 			}))
 		}))
 		require.Equal(t, "connections in use", s.Stats().InUse, 0)
@@ -167,7 +163,7 @@ func TestOutsideHandlers(t *testing.T) {
 
 		abandoned, err := s.joined.BeginTx(short, nil)
 		require.OK(t, err)
-		require.OK(t, s.writeWith(ctx, abandoned, "abandoned"))
+		require.OK(t, s.WriteEffect(ctx, abandoned, "abandoned"))
 		cancel()
 		s.RequireOnce(t, "0", "2")
 	})
@@ -198,7 +194,7 @@ func TestOutsideHandlers(t *testing.T) {
 		var begun sync.WaitGroup
 
 		begun.Add(6)
-		require.OK(t, concurrently(6, func(int) error {
+		require.OK(t, running.Concurrently(6, func(int) error {
 			return victim.transact(t.Context(), func(*sql.Tx) error {
 				begun.Done()
 				begun.Wait()

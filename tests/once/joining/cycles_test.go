@@ -16,6 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -165,7 +166,7 @@ func TestMutexCycle(t *testing.T) {
 		addTwice := func(ctx context.Context) error { return cmp.Or(counter.add(ctx), counter.add(ctx)) }
 
 		go func() {
-			finished <- concurrently(inFlight, func(int) error {
+			finished <- running.Concurrently(inFlight, func(int) error {
 				for handled := 0; handled < rounds && t.Context().Err() == nil; {
 					if err := fixture.Handle(s.Inbox, newMessage(t.Context()), addTwice); err == nil {
 						handled++
@@ -201,7 +202,7 @@ func TestSlowHandlerWithAQueue(t *testing.T) {
 	testdb.ForEach(t, testdb.Servers, "runs once if only its duplicate waits", func(t *testing.T, db *testdb.DB) {
 		s, calls := newWatchedService(t, db, 5, time.Minute), new(atomic.Int32)
 
-		require.OK(t, concurrently(2, func(int) error {
+		require.OK(t, running.Concurrently(2, func(int) error {
 			return fixture.Handle(s.Inbox, message.NewMessage("1", nil), func(ctx context.Context) error {
 				calls.Add(1)
 

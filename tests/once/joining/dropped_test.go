@@ -25,6 +25,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -32,12 +33,12 @@ import (
 const check = 100 * time.Millisecond
 
 // onPool runs a test with a pool of the given size and short checks, with and without batching.
-func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, test func(t *testing.T, s *service)) {
+func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, test func(t *testing.T, s *service), opts ...inbox.Option) {
 	t.Helper()
 
 	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
 		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
-			test(t, newCounterService(t, db, size, inbox.WithBatching(batching)))
+			test(t, newCounterService(t, db, size, append([]inbox.Option{inbox.WithBatching(batching)}, opts...)...))
 		})
 	}
 }
@@ -45,12 +46,7 @@ func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, te
 // onWaivedPool is onPool for a program that has waived the refusal of a write without a context.
 func onWaivedPool(t *testing.T, engines []testdb.Engine, size int, sentence string, test func(t *testing.T, s *service)) {
 	t.Helper()
-
-	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
-		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
-			test(t, newCounterService(t, db, size, inbox.WithBatching(batching), waiveWrites))
-		})
-	}
+	onPool(t, engines, size, sentence, test, waiveWrites)
 }
 
 var waiveWrites = inbox.WithoutWarnings("write-without-context")
@@ -60,15 +56,14 @@ func (s *service) handleMany(t *testing.T, n int, fn func(ctx context.Context) e
 	t.Helper()
 
 	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })
-	errs, done := make([]error, n), make(chan error)
-
-	go func() {
-		done <- concurrently(n, func(i int) error {
+	errs := make([]error, n)
+	done := running.Go(func() error {
+		return running.Concurrently(n, func(i int) error {
 			_, errs[i] = handler(newMessage(t.Context()))
 
 			return nil
 		})
-	}()
+	})
 
 	require.OK(t, require.Await(t, "the handlers", done))
 
@@ -115,7 +110,7 @@ func TestDroppedContext(t *testing.T) {
 
 		for _, err := range s.handleMany(t, 8, func(context.Context) error {
 			sites[0].Store(nextLine())
-			_, _ = s.joined.Exec(s.insert(), "plain")
+			_, _ = s.joined.Exec(s.InsertEffect(), "plain")
 			sites[1].Store(nextLine())
 			_, _ = sqlx.NewDb(s.joined, s.Engine.Dialect.String()).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
 
@@ -125,7 +120,7 @@ func TestDroppedContext(t *testing.T) {
 
 			return s.transact(dropped, func(tx *sql.Tx) error {
 				sites[2].Store(nextLine())
-				return errorOf(tx.Exec(s.insert(), "in tx"))
+				return errorOf(tx.Exec(s.InsertEffect(), "in tx"))
 			})
 		}) {
 			require.ErrorNames(t, err, "the write at "+sites[0].Load().(string), "(write-without-context)")
@@ -138,9 +133,9 @@ func TestDroppedContext(t *testing.T) {
 
 	onWaivedPool(t, testdb.Servers, 5, "with a waiver, a write uses the pool in silence", func(t *testing.T, s *service) {
 		require.ErrorIs(t, s.handle(t, func(ctx context.Context) error {
-			separate := s.transact(dropped, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "in tx") })
+			separate := s.transact(dropped, func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "in tx") })
 
-			return cmp.Or(s.write(dropped, "plain"), separate, errFailed)
+			return cmp.Or(s.Write(dropped, "plain"), separate, errFailed)
 		}), errFailed)
 		require.Equal(t, "the writes have survived", slices.Sorted(maps.Keys(s.Effects(t))), []string{"in tx", "plain"})
 		s.Log.RequireWarnings(t)
@@ -158,20 +153,20 @@ func TestDroppedContext(t *testing.T) {
 
 	onPool(t, testdb.All, 5, "correct code is not reported", func(t *testing.T, s *service) {
 		require.OK(t, errors.Join(s.handleMany(t, 8, func(ctx context.Context) error {
-			prepared, err := s.joined.Prepare(s.insert())
+			prepared, err := s.joined.Prepare(s.InsertEffect())
 			if err != nil {
 				return err
 			}
 			defer prepared.Close()
 
-			inbox.AfterCommit(ctx, func(context.Context) { _ = s.write(dropped, "after the commit") })
+			inbox.AfterCommit(ctx, func(context.Context) { _ = s.Write(dropped, "after the commit") })
 
 			if s.Engine != testdb.SQLite {
-				err = cmp.Or(s.write(inbox.WithoutTx(ctx), "on purpose"), concurrently(1, func(int) error { return s.write(dropped, "of a request") }))
+				err = cmp.Or(s.Write(inbox.WithoutTx(ctx), "on purpose"), running.Concurrently(1, func(int) error { return s.Write(dropped, "of a request") }))
 			}
 
 			return cmp.Or(err, s.read(dropped), errorOf(prepared.ExecContext(ctx, "prepared")),
-				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "in a savepoint")) }))
+				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.InsertEffect(), "in a savepoint")) }))
 		})...))
 		s.Log.RequireWarnings(t)
 	})
@@ -182,13 +177,13 @@ func TestDroppedContext(t *testing.T) {
 		recovering := func(int) error {
 			defer func() {
 				_ = recover()
-				written = s.write(dropped, "recovered")
+				written = s.Write(dropped, "recovered")
 			}()
 
 			return errorOf(s.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { panic(errFailed) })(newMessage(dropped)))
 		}
 
-		require.OK(t, s.handle(t, func(context.Context) error { return concurrently(1, recovering) }))
+		require.OK(t, s.handle(t, func(context.Context) error { return running.Concurrently(1, recovering) }))
 		require.OK(t, written)
 		s.RequireOnce(t, "recovered")
 		s.requireWarnings(t, "lacks the handler's context", 0)
@@ -229,7 +224,7 @@ func TestDroppedContext(t *testing.T) {
 		}
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			request := concurrently(1, func(int) error { return lock(dropped, s) })
+			request := running.Concurrently(1, func(int) error { return lock(dropped, s) })
 
 			return cmp.Or(request, s.read(dropped), lock(inbox.WithoutTx(ctx), s), lock(ctx, s))
 		}))
@@ -244,7 +239,7 @@ func TestDroppedContext(t *testing.T) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			tx, _ := inbox.TxFromContext(ctx)
 
-			return cmp.Or(s.writeWith(ctx, tx, "unseen"), s.read(dropped))
+			return cmp.Or(s.WriteEffect(ctx, tx, "unseen"), s.read(dropped))
 		}))
 		s.Log.RequireWarnings(t, "read-without-context")
 	})
@@ -253,7 +248,7 @@ func TestDroppedContext(t *testing.T) {
 		s.Exec(t, "CREATE SEQUENCE "+s.Table("ids"))
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			return cmp.Or(s.write(ctx, "own"), s.joined.QueryRow("SELECT nextval($1)", s.Table("ids")).Scan(new(int)),
+			return cmp.Or(s.Write(ctx, "own"), s.joined.QueryRow("SELECT nextval($1)", s.Table("ids")).Scan(new(int)),
 				s.joined.QueryRow("SELECT gen_random_uuid()").Scan(new(string)))
 		}))
 		s.Log.RequireWarnings(t)
@@ -276,9 +271,7 @@ func TestDroppedContext(t *testing.T) {
 
 	onPool(t, testdb.Servers, 2, "a pool of two gets an error if a duplicate holds the other connection", func(t *testing.T, s *service) {
 		id, duplicate := watermill.NewUUID(), make(chan error, 1)
-		deliver := func(fn func() error) error {
-			return errorOf(s.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, fn() })(message.NewMessage(id, nil)))
-		}
+		deliver := func(fn func() error) error { return s.Handle(id, func(context.Context) error { return fn() }) }
 
 		require.ErrorNames(t, deliver(func() error {
 			go func() { duplicate <- deliver(func() error { return nil }) }()
@@ -335,11 +328,9 @@ func TestDroppedContext(t *testing.T) {
 			return cmp.Or(errorOf(s.joined.ExecContext(msg.Context(), s.increment())), errorOf(s.joined.Exec(s.increment())))
 		}, inbox.WithMaxAttempts(1))))
 
-		ended := make(chan error)
-		go func() { ended <- router.Run(t.Context()) }()
-
-		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.Inbox)) == 1 })
-		require.OK(t, cmp.Or(router.Close(), <-ended))
+		stop := running.Run(t, router)
+		testdb.AwaitDead(t, s.Inbox, 1)
+		stop()
 		require.Equal(t, "calls", calls.Load(), 1)
 		require.Equal(t, "increments", s.count(t), 0)
 	})
@@ -350,12 +341,10 @@ func TestDroppedContext(t *testing.T) {
 			sleep = "SELECT sleep(0.8)"
 		}
 
-		other, err := s.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		require.OK(t, errorOf(other.Exec(s.increment())))
+		other := s.Hold(t, s.increment())
 
 		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
-			err := cmp.Or(s.write(ctx, "own"), errorOf(s.joined.Exec(sleep)))
+			err := cmp.Or(s.Write(ctx, "own"), errorOf(s.joined.Exec(sleep)))
 			time.AfterFunc(8*check, func() { _ = other.Commit() })
 
 			return cmp.Or(err, errorOf(s.joined.Exec(s.increment())))
@@ -384,9 +373,7 @@ func TestDroppedContextWithPgx(t *testing.T) {
 	open := func(t *testing.T, s *service, size int) (*pgxpool.Pool, *pgxinbox.Pool) {
 		t.Helper()
 
-		pool, err := pgxpool.New(t.Context(), s.DSN+"&pool_max_conns="+strconv.Itoa(size))
-		require.OK(t, err)
-		t.Cleanup(pool.Close)
+		pool := openPgxPool(t, s.DSN+"&pool_max_conns="+strconv.Itoa(size))
 
 		return pool, pgxinbox.NewPool(s.Inbox, pool)
 	}
@@ -457,12 +444,9 @@ func TestDroppedContextWithPgx(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "a shared pool of one gets an error", func(t *testing.T, db *testdb.DB) {
-		pool, err := pgxpool.New(t.Context(), db.DSN+"&pool_max_conns=1")
-		require.OK(t, err)
-		t.Cleanup(pool.Close)
+		pool := openPgxPool(t, db.DSN+"&pool_max_conns=1")
 
-		shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
-		t.Cleanup(func() { shared.Close() })
+		shared := db.WithPool(t, testdb.OnPool(pool))
 		shared.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 
 		s := newService(t, shared, inbox.WithoutPreparedStatements())

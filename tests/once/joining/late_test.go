@@ -27,6 +27,18 @@ func awaitLateWarning(t *testing.T, s *fixture.Service) {
 	require.Eventually(t, "the warning", func() bool { return s.Log.Count(lateStatement) > 0 })
 }
 
+// staleContext returns the context of a new event's handler that has ended with this outcome.
+func staleContext(t *testing.T, ib *inbox.Inbox, outcome error) (stale context.Context) {
+	t.Helper()
+	require.ErrorIs(t, fixture.Handle(ib, message.NewMessage(watermill.NewUUID(), nil), func(ctx context.Context) error {
+		stale = ctx
+
+		return outcome
+	}), outcome)
+
+	return stale
+}
+
 // lockingLog writes under a mutex, as a logger with a table does.
 type lockingLog struct {
 	fixture.Log
@@ -48,14 +60,7 @@ func TestLateStatements(t *testing.T) {
 
 	on(t, testdb.All, "that end with the handler's context are named once, and only after a success", func(t *testing.T, s *service) {
 		writeLate := func(outcome error) {
-			var stale context.Context
-
-			require.OK(t, unlessOnPurpose(s.Handle(watermill.NewUUID(), func(ctx context.Context) error {
-				stale = ctx
-
-				return outcome
-			})))
-			require.ErrorIs(t, s.write(stale, "late"), sql.ErrTxDone)
+			require.ErrorIs(t, s.Write(staleContext(t, s.Inbox, outcome), "late"), sql.ErrTxDone)
 		}
 
 		writeLate(errFailed)
@@ -70,19 +75,13 @@ func TestLateStatements(t *testing.T) {
 	})
 
 	for name, write := range map[string]func(ctx context.Context, s *service) error{
-		"a write": func(ctx context.Context, s *service) error { return s.write(ctx, "late") },
+		"a write": func(ctx context.Context, s *service) error { return s.Write(ctx, "late") },
 		"a transaction": func(ctx context.Context, s *service) error {
 			return s.transact(ctx, func(*sql.Tx) error { return nil })
 		},
 	} {
 		on(t, testdb.All, "are named for "+name+", but not for a read", func(t *testing.T, s *service) {
-			var stale context.Context
-
-			require.OK(t, s.Handle("e1", func(ctx context.Context) error {
-				stale = ctx
-
-				return nil
-			}))
+			stale := staleContext(t, s.Inbox, nil)
 
 			require.ErrorIs(t, s.read(stale), sql.ErrTxDone)
 			require.OK(t, s.handle(t, s.read)) // a warning would have had time
@@ -99,13 +98,7 @@ func TestLateStatements(t *testing.T) {
 
 		defer ib.DB().Close()
 
-		var stale context.Context
-
-		require.OK(t, fixture.Handle(ib, message.NewMessage("e1", nil), func(ctx context.Context) error {
-			stale = ctx
-
-			return nil
-		}))
+		stale := staleContext(t, ib, nil)
 
 		refusal := make(chan error, 1)
 
@@ -322,7 +315,7 @@ func TestAGoroutineThatOutlivesItsHandler(t *testing.T) {
 					reading <- struct{}{}
 					<-handled
 
-					return s.write(ctx, value)
+					return s.Write(ctx, value)
 				})
 			}()
 
@@ -344,7 +337,7 @@ func TestAGoroutineThatOutlivesItsHandler(t *testing.T) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			inbox.AfterCommit(ctx, func(context.Context) {
 				late, waits := running.NotifyWait(limit(t, context.WithoutCancel(ctx)))
-				go func() { written <- s.write(late, "late") }()
+				go func() { written <- s.Write(late, "late") }()
 
 				require.Await(t, "the write to begin", waits)
 				captured = errors.Join(s.read(t.Context()), ctx.Err())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -106,7 +107,7 @@ func TestASessionLock(t *testing.T) {
 		c, l := sqlClient(s.joined), s.locks()[0]
 
 		require.Equal(t, "free", s.isFreeAfter(t, c, l, func(ctx context.Context) error {
-			return cmp.Or(s.write(ctx, "written"), c.exec(ctx, l.release, l.key))
+			return cmp.Or(s.Write(ctx, "written"), c.exec(ctx, l.release, l.key))
 		}), true)
 	})
 
@@ -139,14 +140,14 @@ func TestASessionLock(t *testing.T) {
 			func(string) error { return increment(t.Context()) }, // on the pool
 			func(id string) error { return s.Handle(id, increment) },
 		} {
-			require.OK(t, concurrently(workers, func(worker int) (err error) {
+			require.OK(t, running.Concurrently(workers, func(worker int) (err error) {
 				for round := range rounds {
 					err = errors.Join(err, deliver(strconv.Itoa(worker*rounds+round)))
 				}
 
 				return err
 			}))
-			require.Equal(t, "the counter", s.Int(t, "SELECT n FROM "+s.Table("counter")), (i+1)*workers*rounds)
+			require.Equal(t, "the counter", s.count(t), (i+1)*workers*rounds)
 		}
 	})
 
@@ -159,7 +160,7 @@ func TestASessionLock(t *testing.T) {
 			return s.handle(t, func(ctx context.Context) error {
 				defer c.exec(ctx, release, args...) //nolint:errcheck // as repositories do
 
-				return cmp.Or(c.exec(ctx, "SELECT GET_LOCK(?, 60)", l.key), s.write(ctx, "written"))
+				return cmp.Or(c.exec(ctx, "SELECT GET_LOCK(?, 60)", l.key), s.Write(ctx, "written"))
 			})
 		}
 
@@ -183,7 +184,7 @@ func TestASessionLock(t *testing.T) {
 		l := s.locks()[0]
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			err := cmp.Or(s.write(ctx, "written"), errorOf(s.joined.ExecContext(ctx, l.release, l.key)))
+			err := cmp.Or(s.Write(ctx, "written"), errorOf(s.joined.ExecContext(ctx, l.release, l.key)))
 			require.Equal(t, "free", s.isFree(t, l), true)
 
 			return err

@@ -23,13 +23,7 @@ import (
 func BenchmarkTransactionLoop(b *testing.B) {
 	const insert, update = "INSERT INTO children (parent) VALUES (1)", "UPDATE parents SET children = children + 1 WHERE id = 1"
 
-	repeat := func(n int, statements ...string) (all []string) {
-		for range n {
-			all = append(all, statements...)
-		}
-
-		return all
-	}
+	repeat := func(n int, statements ...string) []string { return slices.Repeat(statements, n) }
 
 	for _, c := range []struct {
 		name       string

@@ -35,10 +35,9 @@ func TestASagaGetsOneAnswerIfItsFirstCallFindsTheConnectionGone(t *testing.T) {
 	} {
 		testdb.ForEach(t, testdb.Servers, name, func(t *testing.T, direct *testdb.DB) {
 			db, wire := direct.ThroughWire(t)
-			s, replies := fixture.New(t, db, fixture.Consumer("stock")), new(fixture.Invoicing)
+			s, replies := fixture.New(t, db, fixture.Consumer("stock")), new(running.Recorder)
 
-			events, err := s.Inbox.Publisher("events", replies)
-			require.OK(t, err)
+			events := fixture.NewPublisher(t, s.Inbox, "events", replies)
 
 			var calls atomic.Int32
 
@@ -61,14 +60,9 @@ func TestASagaGetsOneAnswerIfItsFirstCallFindsTheConnectionGone(t *testing.T) {
 				order := message.NewMessage("e1", nil)
 				orders <- order
 
-				select {
-				case <-order.Acked():
-					return true
-				case <-order.Nacked():
-					return false
-				}
+				return running.AwaitAnswer(t, order)
 			})
-			require.Equal(t, "answers", replies.Sent(), []string{"accepted"})
+			require.Equal(t, "answers", replies.UUIDs(), []string{"accepted"})
 			direct.RequireOnce(t, "e1")
 		})
 	}

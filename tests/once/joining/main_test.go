@@ -12,7 +12,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -83,48 +82,60 @@ func (s *service) handle(t *testing.T, fn func(ctx context.Context) error) error
 	return fixture.Handle(s.Inbox, newMessage(ctx), fn)
 }
 
-// handleInBatch queues the event between two neighbours while a first event occupies the connection. The neighbours must
-// succeed whatever fn does.
-func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx context.Context) error) error {
+// handleInBatch delivers the event between two neighbours, and requires that it shares their transaction.
+func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn work) error {
 	t.Helper()
 
-	const blocker, before, subject, after = 0, 1, 2, 3
+	var firstTx [3]*sql.Tx
+
+	noting := func(place int, fn work) work {
+		return func(ctx context.Context) error {
+			if firstTx[place] == nil {
+				firstTx[place], _ = inbox.TxFromContext(ctx)
+			}
+
+			return fn(ctx)
+		}
+	}
+
+	// On MySQL, reading a table after TxFromContext would make the consumer leave its batches.
+	neighbour := func(ctx context.Context) error { return s.joined.QueryRowContext(ctx, "SELECT 1").Scan(new(int)) }
+
+	err := s.between(ctx, t, noting(0, neighbour), noting(1, fn), noting(2, neighbour))
+	require.Equal(t, "the transaction is shared", firstTx[0] == firstTx[1] || s.hasLeftBatches(), true)
+
+	return err
+}
+
+// between queues three events while a first event occupies the connection, and returns the subject's error. Its neighbours must
+// succeed whatever it does.
+func (s *service) between(ctx context.Context, t *testing.T, before, subject, after work) error {
+	t.Helper()
 
 	var (
-		firstTx          [4]*sql.Tx
 		errs             [4]error
 		all              sync.WaitGroup
 		blocking, queued = make(chan struct{}), make(chan struct{})
 	)
 
+	block := func(context.Context) error {
+		close(blocking)
+		<-queued
+
+		return nil
+	}
+
+	roles := []work{block, before, subject, after}
 	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		role := msg.Payload[0]
-		if role == blocker {
-			close(blocking)
-			<-queued
-
-			return nil, nil
-		}
-
-		if firstTx[role] == nil {
-			firstTx[role], _ = inbox.TxFromContext(msg.Context())
-		}
-
-		if role == subject {
-			return nil, fn(msg.Context())
-		}
-
-		// On MySQL, reading a table after TxFromContext would make the consumer leave its batches.
-		return nil, s.joined.QueryRowContext(msg.Context(), "SELECT 1").Scan(new(int))
+		return nil, roles[msg.Payload[0]](msg.Context())
 	})
 
-	for role := range errs {
+	for role := range roles {
 		ctx, waits := running.NotifyWait(ctx)
-		msg := newMessage(ctx)
-		msg.Payload = []byte{byte(role)}
+		msg := message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte{byte(role)})
 		all.Go(func() { _, errs[role] = handler(msg) })
 
-		if role == blocker {
+		if role == 0 {
 			waits = blocking
 		}
 
@@ -133,10 +144,9 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 
 	close(queued)
 	all.Wait()
-	require.OK(t, errors.Join(errs[blocker], errs[before], errs[after]))
-	require.Equal(t, "the transaction is shared", firstTx[before] == firstTx[subject] || s.hasLeftBatches(), true)
+	require.OK(t, errors.Join(errs[0], errs[1], errs[3]))
 
-	return errs[subject]
+	return errs[2]
 }
 
 // hasLeftBatches reports whether an earlier event would have read from an outdated snapshot, which only happens on MySQL.
@@ -158,20 +168,6 @@ func (s *service) requireAtomic(t *testing.T, fn func(ctx context.Context) error
 func (s *service) requireWarnings(t *testing.T, text string, want int) {
 	t.Helper()
 	require.Equal(t, "warnings", len(s.Log.Warnings(text)), want)
-}
-
-func (s *service) insert() string {
-	return s.InsertEffect()
-}
-
-func (s *service) write(ctx context.Context, effect string) error {
-	return s.writeWith(ctx, s.joined, effect)
-}
-
-func (s *service) writeWith(ctx context.Context, db sqlx.ExecerContext, effect string) error {
-	_, err := db.ExecContext(ctx, s.insert(), effect)
-
-	return err
 }
 
 func (s *service) read(ctx context.Context) error {
@@ -224,16 +220,3 @@ func (s *service) eachRow(ctx context.Context, query string, fn func(value strin
 }
 
 const abc = "SELECT 'a' UNION ALL SELECT 'b' UNION ALL SELECT 'c'"
-
-func concurrently(n int, fn func(i int) error) error {
-	var all sync.WaitGroup
-
-	errs := make([]error, n)
-	for i := range n {
-		all.Go(func() { errs[i] = fn(i) })
-	}
-
-	all.Wait()
-
-	return errors.Join(errs...)
-}

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -55,17 +56,15 @@ func TestOwnPgxPoolIsWaitedFor(t *testing.T) {
 	withPoolOfOne("while the rest of the service queues for it", 0, func(t *testing.T, s *service, pool *pgxpool.Pool) {
 		const requests = 60
 
-		served := make(chan error, 1)
-
-		go func() {
-			served <- concurrently(requests, func(int) error {
+		served := running.Go(func() error {
+			return running.Concurrently(requests, func(int) error {
 				return pool.AcquireFunc(t.Context(), func(*pgxpool.Conn) error {
 					time.Sleep(slow / requests) // the request's work
 
 					return nil
 				})
 			})
-		}()
+		})
 
 		require.Eventually(t, "the first request has its connection", func() bool { return pool.Stat().AcquireCount() > 0 })
 		require.OK(t, s.handle(t, sleepOnPool(s, pool, 0)))

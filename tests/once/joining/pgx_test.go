@@ -12,16 +12,25 @@ import (
 
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
+
+func openPgxPool(t *testing.T, dsn string) *pgxpool.Pool {
+	t.Helper()
+
+	pool, err := pgxpool.New(t.Context(), dsn)
+	require.OK(t, err)
+	t.Cleanup(pool.Close)
+
+	return pool
+}
 
 // withPgxPool runs a test with and without batching.
 func withPgxPool(t *testing.T, sentence string, test func(t *testing.T, s *service, pool *pgxinbox.Pool)) {
 	t.Helper()
 	inBothModes(t, []testdb.Engine{testdb.PGX}, sentence, func(t *testing.T, s *service) {
-		pool, err := pgxpool.New(t.Context(), s.DSN)
-		require.OK(t, err)
-		t.Cleanup(pool.Close)
+		pool := openPgxPool(t, s.DSN)
 		test(t, s, pgxinbox.NewPool(s.Inbox, pool))
 	})
 }
@@ -30,27 +39,27 @@ func withPgxPool(t *testing.T, sentence string, test func(t *testing.T, s *servi
 func useAllOfPgx(ctx context.Context, s *service, pool *pgxinbox.Pool) error {
 	var batch pgx.Batch
 
-	batch.Queue(s.insert(), "batch")
+	batch.Queue(s.InsertEffect(), "batch")
 	batch.Queue("SELECT 'callback'").QueryRow(func(row pgx.Row) error {
 		var value string
 
 		err := row.Scan(&value)
 
-		return cmp.Or(err, errorOf(pool.Exec(ctx, s.insert(), value)))
+		return cmp.Or(err, errorOf(pool.Exec(ctx, s.InsertEffect(), value)))
 	})
 
 	nested := func(effect string, outcome error) error {
 		return unlessOnPurpose(pgx.BeginFunc(ctx, pool, func(outer pgx.Tx) error {
 			return cmp.Or(pgx.BeginFunc(ctx, outer, func(inner pgx.Tx) error {
-				return cmp.Or(errorOf(inner.Prepare(ctx, "effect", s.insert())), errorOf(inner.Exec(ctx, "effect", effect)))
+				return cmp.Or(errorOf(inner.Prepare(ctx, "effect", s.InsertEffect())), errorOf(inner.Exec(ctx, "effect", effect)))
 			}), outcome)
 		}))
 	}
 
 	return errors.Join(
 		pool.Ping(ctx),
-		errorOf(pool.Exec(ctx, s.insert(), "exec")),
-		pool.QueryRow(ctx, s.insert()+" RETURNING 1", "row").Scan(new(int)),
+		errorOf(pool.Exec(ctx, s.InsertEffect(), "exec")),
+		pool.QueryRow(ctx, s.InsertEffect()+" RETURNING 1", "row").Scan(new(int)),
 		pool.SendBatch(ctx, &batch).Close(),
 		errorOf(pool.CopyFrom(ctx, pgx.Identifier{s.Schema, "effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"copy"}}))),
 		nested("committed", nil), nested("undone", errFailed),
@@ -82,7 +91,7 @@ func TestPgxPool(t *testing.T) {
 
 	withPgxPool(t, "serves goroutines that write between rows, also with DB", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
 		s.requireAtomic(t, func(ctx context.Context) error {
-			return concurrently(3, func(i int) error {
+			return running.Concurrently(3, func(i int) error {
 				var value string
 
 				rows, _ := pool.Query(ctx, abc)
@@ -90,11 +99,11 @@ func TestPgxPool(t *testing.T) {
 
 				return errorOf(pgx.ForEachRow(rows, []any{&value}, func() error {
 					if i == 0 {
-						return s.write(ctx, value+"0")
+						return s.Write(ctx, value+"0")
 					}
 
 					return unlessOnPurpose(pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-						return cmp.Or(errorOf(tx.Exec(ctx, s.insert(), value+"1")), []error{nil, errFailed}[i-1])
+						return cmp.Or(errorOf(tx.Exec(ctx, s.InsertEffect(), value+"1")), []error{nil, errFailed}[i-1])
 					}))
 				}))
 			})
@@ -128,14 +137,14 @@ FROM generate_series(1, 2) AS n`, mode)
 		s.requireAtomic(t, func(ctx context.Context) error {
 			var batch pgx.Batch
 
-			batch.Queue(s.insert(), "half")
-			batch.Queue(s.insert(), nil)
+			batch.Queue(s.InsertEffect(), "half")
+			batch.Queue(s.InsertEffect(), nil)
 
-			if pool.SendBatch(ctx, &batch).Close() == nil || pool.QueryRow(ctx, s.insert()+" RETURNING 1", nil).Scan(new(int)) == nil {
+			if pool.SendBatch(ctx, &batch).Close() == nil || pool.QueryRow(ctx, s.InsertEffect()+" RETURNING 1", nil).Scan(new(int)) == nil {
 				return errors.New("no violation")
 			}
 
-			return errorOf(pool.Exec(ctx, s.insert(), "after"))
+			return errorOf(pool.Exec(ctx, s.InsertEffect(), "after"))
 		}, "after")
 	})
 
@@ -146,7 +155,7 @@ FROM generate_series(1, 2) AS n`, mode)
 			},
 			"BeginQuery": func(ctx context.Context) error { return errorOf(pool.BeginTx(ctx, pgx.TxOptions{BeginQuery: "BEGIN"})) },
 			"begun without": func(ctx context.Context) error {
-				return pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, s.insert(), "outside")) })
+				return pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, s.InsertEffect(), "outside")) })
 			},
 			"collect its rows first": func(ctx context.Context) error {
 				rows, _ := pool.Query(ctx, abc)

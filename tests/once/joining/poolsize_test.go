@@ -199,10 +199,8 @@ func TestSharedPool(t *testing.T) {
 			delivered <- require.Await(t, "a message", subscription)
 		}
 
-		handled := make(chan error, 1)
-
-		go func() {
-			handled <- concurrently(len(subscriptions), func(int) error {
+		handled := running.Go(func() error {
+			return running.Concurrently(len(subscriptions), func(int) error {
 				msg := <-delivered
 				defer msg.Ack()
 
@@ -210,7 +208,7 @@ func TestSharedPool(t *testing.T) {
 					return cmp.Or(s.read(ctx), s.read(dropped), s.raise(ctx))
 				})
 			})
-		}()
+		})
 
 		require.OK(t, require.Await(t, "the handlers", handled))
 		require.Equal(t, "increments", s.count(t), 3)

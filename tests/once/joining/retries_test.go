@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -29,7 +30,7 @@ func TestAStatementThatKillsItsConnection(t *testing.T) {
 		onPool(t, testdb.Postgres, size, "runs as often as on the pool, "+name, func(t *testing.T, s *service) {
 			countRuns := func(db *sql.DB, sequence string) int {
 				s.Exec(t, "CREATE SEQUENCE "+sequence)
-				require.OK(t, concurrently(size, func(int) error { return errorOf(db.ExecContext(t.Context(), "SELECT pg_sleep(0.1)")) }))
+				require.OK(t, running.Concurrently(size, func(int) error { return errorOf(db.ExecContext(t.Context(), "SELECT pg_sleep(0.1)")) }))
 
 				err := run(t.Context(), db, "SELECT nextval('"+sequence+"'), pg_terminate_backend(pg_backend_pid()), pg_sleep(10)")
 				require.Equal(t, "the statement has failed", err != nil, true)

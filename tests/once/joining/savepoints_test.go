@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -20,7 +21,7 @@ func TestOwnTransactions(t *testing.T) {
 	everywhere(t, "commit, roll back, fail and end with their context", func(t *testing.T, s *service) {
 		s.requireAtomic(t, func(ctx context.Context) error {
 			_ = s.transact(ctx, func(tx *sql.Tx) error {
-				return errors.Join(s.writeWith(ctx, tx, "half"), errorOf(tx.Exec(s.insert(), nil)))
+				return errors.Join(s.WriteEffect(ctx, tx, "half"), errorOf(tx.Exec(s.InsertEffect(), nil)))
 			})
 
 			short, cancel := context.WithCancel(ctx)
@@ -31,17 +32,17 @@ func TestOwnTransactions(t *testing.T) {
 				return err
 			}
 
-			err = s.writeWith(short, abandoned, "abandoned")
+			err = s.WriteEffect(short, abandoned, "abandoned")
 
 			cancel()
 
 			return errors.Join(err,
-				s.write(ctx, "plain"),
-				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "committed")) }),
-				s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "undone"), s.read(ctx), errFailed) }),
-				s.transact(ctx, func(*sql.Tx) error { return cmp.Or(s.write(ctx, "beside a reader"), errFailed) }),
+				s.Write(ctx, "plain"),
+				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.InsertEffect(), "committed")) }),
+				s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.WriteEffect(ctx, tx, "undone"), s.read(ctx), errFailed) }),
+				s.transact(ctx, func(*sql.Tx) error { return cmp.Or(s.Write(ctx, "beside a reader"), errFailed) }),
 				unlessOnPurpose(inbox.InTx(ctx, func(*sql.Tx) error {
-					return cmp.Or(s.write(ctx, "in InTx"), s.transact(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "nested") }), errFailed)
+					return cmp.Or(s.Write(ctx, "in InTx"), s.transact(ctx, func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "nested") }), errFailed)
 				})),
 			)
 		}, "plain", "committed", "beside a reader")
@@ -49,13 +50,13 @@ func TestOwnTransactions(t *testing.T) {
 
 	everywhere(t, "of goroutines take turns", func(t *testing.T, s *service) {
 		s.requireAtomic(t, func(ctx context.Context) error {
-			return concurrently(9, func(i int) error {
+			return running.Concurrently(9, func(i int) error {
 				if i%3 == 2 {
-					return s.write(ctx, strconv.Itoa(i))
+					return s.Write(ctx, strconv.Itoa(i))
 				}
 
 				return s.transact(ctx, func(tx *sql.Tx) error {
-					return cmp.Or(s.writeWith(ctx, tx, strconv.Itoa(i)), s.read(ctx), []error{nil, errFailed}[i%3])
+					return cmp.Or(s.WriteEffect(ctx, tx, strconv.Itoa(i)), s.read(ctx), []error{nil, errFailed}[i%3])
 				})
 			})
 		}, "0", "2", "3", "5", "6", "8")
@@ -63,9 +64,9 @@ func TestOwnTransactions(t *testing.T) {
 
 	everywhere(t, "concurrent InTx calls take turns", func(t *testing.T, s *service) {
 		s.requireAtomic(t, func(ctx context.Context) error {
-			return concurrently(8, func(i int) error {
+			return running.Concurrently(8, func(i int) error {
 				return unlessOnPurpose(inbox.InTx(ctx, func(tx *sql.Tx) error {
-					return cmp.Or(s.writeWith(ctx, tx, strconv.Itoa(i)), []error{nil, errFailed}[i%2])
+					return cmp.Or(s.WriteEffect(ctx, tx, strconv.Itoa(i)), []error{nil, errFailed}[i%2])
 				}))
 			})
 		}, "0", "2", "4", "6")
@@ -79,7 +80,7 @@ func TestOwnTransactions(t *testing.T) {
 			}
 
 			return s.transact(ctx, func(second *sql.Tx) error {
-				return errors.Join(s.writeWith(ctx, first, "first"), s.writeWith(ctx, second, "second"), first.Commit())
+				return errors.Join(s.WriteEffect(ctx, first, "first"), s.WriteEffect(ctx, second, "second"), first.Commit())
 			})
 		}, "first", "second")
 	})
@@ -91,11 +92,11 @@ func TestOwnTransactions(t *testing.T) {
 				return err
 			}
 
-			return s.writeWith(ctx, tx, "open")
+			return s.WriteEffect(ctx, tx, "open")
 		}), "neither committed nor rolled back")
 
 		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
-			return s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "own"), s.write(ctx, "other"), errFailed) })
+			return s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.WriteEffect(ctx, tx, "own"), s.Write(ctx, "other"), errFailed) })
 		}), "would also undo")
 		s.RequireOnce(t)
 	})
@@ -107,7 +108,7 @@ func TestOwnTransactions(t *testing.T) {
 				return s.transact(ctx, func(tx *sql.Tx) error {
 					for _, statement := range statements { // ignores errors, as GORM does for a rollback
 						if effect, isBeside := strings.CutPrefix(statement, "beside "); isBeside {
-							_ = s.write(ctx, effect)
+							_ = s.Write(ctx, effect)
 						} else {
 							_, _ = tx.ExecContext(ctx, statement)
 						}
@@ -152,14 +153,14 @@ func TestOwnTransactions(t *testing.T) {
 
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			return s.transact(ctx, func(*sql.Tx) error {
-				return concurrently(2, func(i int) error { return s.write(ctx, strconv.Itoa(i)) })
+				return running.Concurrently(2, func(i int) error { return s.Write(ctx, strconv.Itoa(i)) })
 			})
 		}))
 
 		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
 			return unlessOnPurpose(inbox.InTx(ctx, func(*sql.Tx) error {
-				return cmp.Or(concurrently(1, func(int) error {
-					return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "overlapping") })
+				return cmp.Or(running.Concurrently(1, func(int) error {
+					return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "overlapping") })
 				}), errFailed)
 			}))
 		}), "would also undo")
@@ -193,8 +194,8 @@ func TestOwnTransactions(t *testing.T) {
 		s.SetMaxOpenConns(2)
 		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
 			return errors.Join(
-				s.transact(t.Context(), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "by mistake") }),
-				s.transact(inbox.WithoutTx(ctx), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "on purpose") }),
+				s.transact(t.Context(), func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "by mistake") }),
+				s.transact(inbox.WithoutTx(ctx), func(tx *sql.Tx) error { return s.WriteEffect(ctx, tx, "on purpose") }),
 			)
 		}), "was begun without the handler's context", "pass msg.Context() to BeginTx")
 		s.RequireOnce(t, "on purpose")
@@ -213,7 +214,7 @@ func TestOwnTransactions(t *testing.T) {
 				_ = s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(deadlock)) })
 			}
 
-			_ = s.write(ctx, "call "+strconv.Itoa(calls))
+			_ = s.Write(ctx, "call "+strconv.Itoa(calls))
 
 			return nil
 		}))

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/google/uuid"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -100,25 +100,16 @@ func TestPgxScansItsOwnTypes(t *testing.T) {
 
 	on(t, onlyPgx, "in several goroutines of a handler", func(t *testing.T, s *service) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
-			var (
-				all  sync.WaitGroup
-				errs [200]error
-			)
+			return running.Concurrently(200, func(i int) error {
+				var got []int
 
-			for i := range errs {
-				all.Go(func() {
-					var got []int
+				err := s.joined.QueryRowContext(ctx, "SELECT ARRAY[$1::int]", i).Scan(&got)
+				if err == nil && got[0] != i {
+					err = fmt.Errorf("goroutine %d got %v", i, got)
+				}
 
-					errs[i] = s.joined.QueryRowContext(ctx, "SELECT ARRAY[$1::int]", i).Scan(&got)
-					if errs[i] == nil && got[0] != i {
-						errs[i] = fmt.Errorf("goroutine %d got %v", i, got)
-					}
-				})
-			}
-
-			all.Wait()
-
-			return errors.Join(errs[:]...)
+				return err
+			})
 		}))
 	})
 

@@ -9,13 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -56,8 +54,6 @@ func withIdleLimit(t *testing.T, db *testdb.DB) *testdb.DB {
 func TestSlowHandler(t *testing.T) {
 	t.Parallel()
 
-	postgres := []testdb.Engine{testdb.PQ, testdb.PGX}
-
 	for suffix, batching := range map[string]int{"": 1, " in a batch": 8} {
 		testdb.ForEach(t, testdb.All, "commits with one warning"+suffix, func(t *testing.T, db *testdb.DB) {
 			s := newImpatientService(t, db, inbox.WithBatching(batching))
@@ -66,7 +62,7 @@ func TestSlowHandler(t *testing.T) {
 			require.OK(t, s.handle(t, func(ctx context.Context) error {
 				tx, _ := inbox.TxFromContext(ctx)
 
-				return cmp.Or(s.writeWith(ctx, tx, "before"), callSlowService(), s.write(ctx, "after"))
+				return cmp.Or(s.WriteEffect(ctx, tx, "before"), callSlowService(), s.Write(ctx, "after"))
 			}))
 			s.RequireOnce(t, "before", "after")
 			s.requireWarnings(t, "slow handler", 1)
@@ -79,7 +75,7 @@ func TestSlowHandler(t *testing.T) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			tx, _ := inbox.TxFromContext(ctx)
 
-			return cmp.Or(s.writeWith(ctx, tx, "before"), callSlowService(),
+			return cmp.Or(s.WriteEffect(ctx, tx, "before"), callSlowService(),
 				errorOf(s.joined.ExecContext(ctx, "SELECT pg_sleep($1)", (idleLimit/2).Seconds())))
 		}))
 		s.requireWarnings(t, "slow handler", 1)
@@ -104,9 +100,7 @@ func TestSlowHandler(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "may wait between two rows of pgx", func(t *testing.T, db *testdb.DB) {
 		s := newImpatientService(t, db)
-		pool, err := pgxpool.New(t.Context(), s.DSN)
-		require.OK(t, err)
-		t.Cleanup(pool.Close)
+		pool := openPgxPool(t, s.DSN)
 
 		var values []string
 
@@ -150,7 +144,7 @@ func TestSlowHandler(t *testing.T) {
 		require.OK(t, s.handle(t, func(ctx context.Context) error {
 			calls++
 
-			return cmp.Or(s.write(ctx, "before"), callSlowService(), s.write(ctx, "after"))
+			return cmp.Or(s.Write(ctx, "before"), callSlowService(), s.Write(ctx, "after"))
 		}))
 		require.Equal(t, "calls", calls, 1)
 		s.requireWarnings(t, "slow-handler", 1)
@@ -164,7 +158,7 @@ func TestSlowHandler(t *testing.T) {
 				calls++
 				tx, _ := inbox.TxFromContext(ctx)
 
-				return cmp.Or(s.writeWith(ctx, tx, effect), callSlowService())
+				return cmp.Or(s.WriteEffect(ctx, tx, effect), callSlowService())
 			}))
 		}
 
@@ -212,7 +206,7 @@ func TestSlowHandler(t *testing.T) {
 
 			require.Equal(t, "values of each call", all, "abc")
 
-			return cmp.Or(err, rows.Err(), s.writeWith(ctx, tx, all))
+			return cmp.Or(err, rows.Err(), s.WriteEffect(ctx, tx, all))
 		}))
 		s.RequireOnce(t, "abc")
 	})
@@ -255,17 +249,11 @@ func TestSlowHandler(t *testing.T) {
 		vanishing, surviving := newImpatientService(t, behindWire), newService(t, db)
 		vanished, ended := make(chan struct{}), make(chan error, 1)
 
-		deliver := func(s *service, fn func(ctx context.Context) error) error {
-			return errorOf(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				return nil, fn(msg.Context())
-			})(message.NewMessageWithContext(t.Context(), "1", nil)))
-		}
-
 		handled := make(chan struct{})
 
 		go func() {
-			ended <- deliver(vanishing, func(ctx context.Context) error {
-				err := cmp.Or(vanishing.write(ctx, "vanished"), callSlowService())
+			ended <- vanishing.deliverTo(t.Context(), "1", func(ctx context.Context) error {
+				err := cmp.Or(vanishing.Write(ctx, "vanished"), callSlowService())
 
 				line.Hush()
 				close(vanished)
@@ -276,7 +264,7 @@ func TestSlowHandler(t *testing.T) {
 		}()
 
 		require.Await(t, "the host to vanish", vanished)
-		require.OK(t, deliver(surviving, func(ctx context.Context) error { return surviving.write(ctx, "survived") }))
+		require.OK(t, surviving.deliverTo(t.Context(), "1", func(ctx context.Context) error { return surviving.Write(ctx, "survived") }))
 		line.Speak()
 		line.Cut()
 		close(handled)
@@ -294,7 +282,7 @@ func TestSlowHandler(t *testing.T) {
 			return errorOf(s.joined.ExecContext(ctx, "SELECT pg_advisory_xact_lock(hashtext($1), $2)", s.Schema, i))
 		}
 
-		err := concurrently(2, func(i int) error {
+		err := running.Concurrently(2, func(i int) error {
 			return s.handle(t, func(ctx context.Context) error {
 				err := lock(ctx, i)
 				close(locked[i])

@@ -16,6 +16,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,7 +24,7 @@ func TestStatements(t *testing.T) {
 	t.Parallel()
 
 	everywhere(t, "plain, prepared, on a Conn and with sqlx's mapper", func(t *testing.T, s *service) {
-		atStartUp, err := s.joined.PrepareContext(t.Context(), s.insert())
+		atStartUp, err := s.joined.PrepareContext(t.Context(), s.InsertEffect())
 		require.OK(t, err)
 
 		defer atStartUp.Close()
@@ -38,7 +39,7 @@ func TestStatements(t *testing.T) {
 			}
 			defer conn.Close()
 
-			late, err := s.joined.PrepareContext(ctx, s.insert()+" ")
+			late, err := s.joined.PrepareContext(ctx, s.InsertEffect()+" ")
 			if err != nil {
 				return err
 			}
@@ -46,8 +47,8 @@ func TestStatements(t *testing.T) {
 
 			return errors.Join(
 				s.joined.PingContext(ctx),
-				s.write(ctx, "plain"),
-				s.writeWith(ctx, conn, "conn"),
+				s.Write(ctx, "plain"),
+				s.WriteEffect(ctx, conn, "conn"),
 				errorOf(atStartUp.ExecContext(ctx, "start-up")),
 				errorOf(late.ExecContext(ctx, "late")),
 				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Stmt(atStartUp).Exec("in tx")) }), //nolint:sqlclosecheck // closed with tx
@@ -62,8 +63,8 @@ func TestStatements(t *testing.T) {
 
 	everywhere(t, "goroutines write while they iterate rows", func(t *testing.T, s *service) {
 		s.requireAtomic(t, func(ctx context.Context) error {
-			return concurrently(3, func(i int) error {
-				return s.eachRow(ctx, abc, func(value string) error { return s.write(ctx, value+strconv.Itoa(i)) })
+			return running.Concurrently(3, func(i int) error {
+				return s.eachRow(ctx, abc, func(value string) error { return s.Write(ctx, value+strconv.Itoa(i)) })
 			})
 		}, "a0", "b0", "c0", "a1", "b1", "c1", "a2", "b2", "c2")
 	})
@@ -75,7 +76,7 @@ func TestStatements(t *testing.T) {
 
 			cancel()
 
-			return errors.Join(s.write(ctx, "after"), s.joined.QueryRowContext(ctx, abc).Err())
+			return errors.Join(s.Write(ctx, "after"), s.joined.QueryRowContext(ctx, abc).Err())
 		}, "after")
 	})
 
@@ -89,7 +90,7 @@ func TestStatements(t *testing.T) {
 		handler := func(ctx context.Context) error {
 			calls++
 
-			if err := s.write(ctx, "before"); err != nil {
+			if err := s.Write(ctx, "before"); err != nil {
 				return err
 			}
 
@@ -97,7 +98,7 @@ func TestStatements(t *testing.T) {
 				return errors.New("no violation")
 			}
 
-			return s.eachRow(ctx, abc, func(value string) error { return s.write(ctx, value) })
+			return s.eachRow(ctx, abc, func(value string) error { return s.Write(ctx, value) })
 		}
 		s.requireAtomic(t, handler, "before", "a", "b", "c")
 
@@ -109,13 +110,13 @@ func TestStatements(t *testing.T) {
 
 	on(t, testdb.All, "a failed last statement may be ignored by a handler with outputs", func(t *testing.T, s *service) {
 		outputs, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			err := s.write(msg.Context(), "kept")
-			_, _ = s.joined.ExecContext(msg.Context(), s.insert(), nil)
+			err := s.Write(msg.Context(), "kept")
+			_, _ = s.joined.ExecContext(msg.Context(), s.InsertEffect(), nil)
 
 			return []*message.Message{newMessage(msg.Context())}, err
 		})(newMessage(t.Context()))
 		require.OK(t, err)
-		require.OK(t, s.write(outputs[0].Context(), "published"))
+		require.OK(t, s.Write(outputs[0].Context(), "published"))
 		s.RequireOnce(t, "kept", "published")
 	})
 
@@ -125,7 +126,7 @@ func TestStatements(t *testing.T) {
 		}[s.Engine.Dialect]
 
 		err := s.handle(t, func(ctx context.Context) error {
-			_ = s.write(ctx, "before")
+			_ = s.Write(ctx, "before")
 
 			for s.read(ctx) == nil { // on a busy machine, the time may be over before the statement starts
 				short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
@@ -134,7 +135,7 @@ func TestStatements(t *testing.T) {
 				cancel()
 			}
 
-			_ = s.write(ctx, "after")
+			_ = s.Write(ctx, "after")
 
 			return nil
 		})

@@ -4,14 +4,11 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"math"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
@@ -75,9 +72,7 @@ func (s *service) ownTx(opts *sql.TxOptions, outcome error, statements []string)
 }
 
 func (s *service) deliverTo(ctx context.Context, id string, fn work) error {
-	return errorOf(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		return nil, fn(msg.Context())
-	})(message.NewMessageWithContext(ctx, id, nil)))
+	return fixture.Handle(s.Inbox, message.NewMessageWithContext(ctx, id, nil), fn)
 }
 
 // expectSavepoint lets the inbox see that the consumer begins with a transaction.
@@ -101,8 +96,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 		t.Cleanup(func() { require.OK(t, broker.Close()) })
 
-		publisher, err := s.Inbox.Publisher("events", broker)
-		require.OK(t, err)
+		publisher := fixture.NewPublisher(t, s.Inbox, "events", broker)
 
 		// The first event prepares statements, and pgx pings a connection that has been idle.
 		fewest := func(event func() error) int {
@@ -182,8 +176,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		db.SetTiming(t, withoutTimer)
 		s := newService(t, db, inbox.WithBatching(1))
 
-		publisher, err := s.Inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
-		require.OK(t, err)
+		publisher := fixture.NewPublisher(t, s.Inbox, "events", gochannel.NewGoChannel(gochannel.Config{}, nil))
 		t.Cleanup(func() { require.OK(t, publisher.Close()) })
 
 		deletion := func(events int) int64 {
@@ -231,48 +224,14 @@ func TestRoundTripsPerEvent(t *testing.T) {
 func (s *service) batchOf(t *testing.T, fn work) (calls int) {
 	t.Helper()
 
-	var (
-		blocking, queued = make(chan struct{}), make(chan struct{})
-		nothing          = script()
-		all              sync.WaitGroup
-	)
+	counted := func(ctx context.Context) error {
+		calls++
 
-	roles := []work{
-		func(context.Context) error {
-			close(blocking)
-			<-queued
-
-			return nil
-		},
-		nothing,
-		func(ctx context.Context) error {
-			calls++
-
-			return fn(ctx)
-		},
-		nothing,
-	}
-	errs := make([]error, len(roles))
-	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		return nil, roles[msg.Payload[0]](msg.Context())
-	})
-
-	for role := range roles {
-		ctx, waits := running.NotifyWait(t.Context())
-		all.Go(func() {
-			_, errs[role] = handler(message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte{byte(role)}))
-		})
-
-		if role == 0 {
-			waits = blocking
-		}
-
-		require.Await(t, "the message to wait", waits)
+		return fn(ctx)
 	}
 
-	close(queued)
-	all.Wait()
-	require.OK(t, errors.Join(errs...))
+	nothing := script()
+	require.OK(t, s.between(t.Context(), t, nothing, counted, nothing))
 
 	return calls
 }
@@ -385,7 +344,7 @@ func TestSavedRoundTripsChangeNoResult(t *testing.T) {
 		s.expectSavepoint(t)
 
 		for _, id := range []string{"a", "b", "c"} {
-			require.OK(t, concurrently(8, func(int) error { return s.deliverTo(t.Context(), id, s.committed(s.add(id))) }))
+			require.OK(t, running.Concurrently(8, func(int) error { return s.deliverTo(t.Context(), id, s.committed(s.add(id))) }))
 		}
 
 		s.RequireOnce(t, "a", "b", "c")
