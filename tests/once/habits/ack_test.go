@@ -65,7 +65,7 @@ func TestTheAnswerAfterAHandlersOwnAck(t *testing.T) {
 
 				answer := s.deliver(t, "e1")
 				require.Equal(t, "the result", fmt.Sprint(answer, ", ", len(db.Effects(t)), " effects"), c.want)
-				require.Equal(t, "messages", s.sent.list(), nil)
+				require.Equal(t, "messages", s.sent.Topics(), nil)
 			})
 		}
 	}
@@ -92,16 +92,13 @@ func TestAHandlersOwnAck(t *testing.T) {
 
 		require.Await(t, "the handler's ack", hasAcked)
 
-		select {
-		case <-msg.Acked():
-			t.Error("the broker has got the ack while the handler is running")
-		default:
-		}
+		isEarly := running.IsAnswered(msg)
 
 		close(proceed)
+		require.Equal(t, "the broker has got an answer while the handler was running", isEarly, false)
 		require.Await(t, "the ack", msg.Acked())
 		db.RequireOnce(t, "e1")
-		require.Equal(t, "messages", s.sent.list(), []string{"invoices"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"invoices"})
 		s.Log.RequireWarnings(t)
 	})
 
@@ -218,12 +215,12 @@ func TestADropOnPurpose(t *testing.T) {
 		s := newService(t, db)
 		s.start(t, alwaysFail, inbox.FailuresOnly(s.poisonQueue(t)), retry, s.Inbox.Middleware)
 
-		s.sent.isDown.Store(true)
+		s.sent.FailWith(fixture.ErrBrokerDown)
 		require.Equal(t, "the answer without a poison copy", s.deliver(t, "e1"), "nacked")
 
-		s.sent.isDown.Store(false)
+		s.sent.FailWith(nil)
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), []string{"poison"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"poison"})
 		require.Equal(t, "calls", s.calls.Load(), 6)
 	})
 
@@ -234,7 +231,7 @@ func TestADropOnPurpose(t *testing.T) {
 
 		s.start(t, alwaysFail, inbox.FailuresOnly(queue), s.Inbox.Middleware)
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), nil)
+		require.Equal(t, "messages", s.sent.Topics(), nil)
 	})
 }
 

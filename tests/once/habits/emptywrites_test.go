@@ -95,13 +95,11 @@ func TestARetryInsideRepeatsACallThatHasLeftNothing(t *testing.T) {
 		testdb.ForEachDialect(t, "after "+name, func(t *testing.T, db *testdb.DB) {
 			type callsKey struct{}
 
-			countsCalls := func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					msg.SetContext(context.WithValue(msg.Context(), callsKey{}, new(int)))
+			countsCalls := running.Before(func(msg *message.Message) error {
+				msg.SetContext(context.WithValue(msg.Context(), callsKey{}, new(int)))
 
-					return h(msg)
-				}
-			}
+				return nil
+			})
 
 			s, ids := newService(t, db), running.Numbered("e%d", 10)
 			s.start(t, func(msg *message.Message) error {
@@ -117,7 +115,7 @@ func TestARetryInsideRepeatsACallThatHasLeftNothing(t *testing.T) {
 				require.Equal(t, "the answer", s.deliver(t, id), "acked")
 			}
 
-			require.Equal(t, "poison copies", s.sent.list(), nil)
+			require.Equal(t, "poison copies", s.sent.Topics(), nil)
 			db.RequireOnce(t, ids...)
 		})
 	}

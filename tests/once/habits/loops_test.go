@@ -73,7 +73,7 @@ func TestALoopsAckedFailureAfterAWrite(t *testing.T) {
 			running.Publish(t, broker, "orders", message.NewMessage("invalid", nil))
 			running.Publish(t, broker, "orders", message.NewMessage("e1", nil))
 
-			require.Equal(t, "poison copies", s.sent.list(), []string{"poison"})
+			require.Equal(t, "poison copies", s.sent.Topics(), []string{"poison"})
 			require.Equal(t, "calls", s.calls.Load(), c.calls)
 			db.RequireOnce(t, "e1")
 		})

@@ -5,7 +5,6 @@ package habits_test
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,7 +35,7 @@ type service struct {
 
 	router *message.Router
 	orders running.Broker
-	sent   *topics
+	sent   *running.Recorder
 	events message.Publisher
 	calls  atomic.Int32
 }
@@ -44,13 +43,10 @@ type service struct {
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{Service: fixture.New(t, db, opts...), router: running.NewRouter(t), orders: running.NewBroker(), sent: new(topics)}
+	s := &service{Service: fixture.New(t, db, opts...), router: running.NewRouter(t), orders: running.NewBroker(), sent: new(running.Recorder)}
 	s.router.AddPlugin(s.Inbox.Plugin)
 
-	var err error
-
-	s.events, err = s.Inbox.Publisher("events", s.sent)
-	require.OK(t, err)
+	s.events = fixture.NewPublisher(t, s.Inbox, "events", s.sent)
 
 	return s
 }
@@ -109,16 +105,18 @@ func (s *service) send(ctx context.Context, id string) <-chan string {
 	msg, answer := message.NewMessageWithContext(ctx, id, nil), make(chan string, 1)
 	s.orders <- msg
 
-	go func() {
-		select {
-		case <-msg.Acked():
-			answer <- "acked"
-		case <-msg.Nacked():
-			answer <- "nacked"
-		}
-	}()
+	go func() { answer <- answerTo(msg) }()
 
 	return answer
+}
+
+func answerTo(msg *message.Message) string {
+	select {
+	case <-msg.Acked():
+		return "acked"
+	case <-msg.Nacked():
+		return "nacked"
+	}
 }
 
 func (s *service) deliver(t *testing.T, id string) string {
@@ -137,35 +135,4 @@ func (s *service) charge(msg *message.Message) error { return s.Write(msg.Contex
 
 func (s *service) invoice(ctx context.Context) error {
 	return s.events.Publish("invoices", message.NewMessageWithContext(ctx, "invoice", nil))
-}
-
-// topics is a publisher that notes the topic of each message.
-type topics struct {
-	mu     sync.Mutex
-	all    []string
-	isDown atomic.Bool
-}
-
-func (p *topics) Publish(topic string, messages ...*message.Message) error {
-	if p.isDown.Load() {
-		return errors.New("the broker is down")
-	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for range messages {
-		p.all = append(p.all, topic)
-	}
-
-	return nil
-}
-
-func (*topics) Close() error { return nil }
-
-func (p *topics) list() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	return append([]string(nil), p.all...)
 }

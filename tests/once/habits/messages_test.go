@@ -56,13 +56,13 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 				require.ErrorIs(t, handle(errInvalid), errInvalid)
 			}
 
-			require.Equal(t, "messages of two failed attempts", len(s.sent.list()), 2*c.afterFailure)
+			require.Equal(t, "messages of two failed attempts", len(s.sent.Topics()), 2*c.afterFailure)
 
 			for range 2 {
 				require.OK(t, handle(nil))
 			}
 
-			require.Equal(t, "all messages", len(s.sent.list()), 2*c.afterFailure+1)
+			require.Equal(t, "all messages", len(s.sent.Topics()), 2*c.afterFailure+1)
 			s.Log.RequireWarnings(t, c.warning)
 			s.Log.RequireOneWarning(t, "messages_test.go:")
 		})
@@ -73,7 +73,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 		s.start(t, func(msg *message.Message) error { return cmp.Or(s.invoice(msg.Context()), s.announce("paid")) })
 
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), []string{"invoices", "paid"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"invoices", "paid"})
 	})
 
 	testdb.ForEachDialect(t, "logs nothing after a quick commit, even if the inbox has repeated the handler", func(t *testing.T, db *testdb.DB) {
@@ -88,7 +88,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 		})
 
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), []string{"paid"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"paid"})
 		s.Log.RequireWarnings(t)
 	})
 
@@ -117,7 +117,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 			return s.invoice(ctx)
 		}))
 
-		require.Equal(t, "messages", s.sent.list(), []string{"invoices"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"invoices"})
 		require.Equal(t, "log lines", s.Log.Count("was rolled back, and not sent"), 1)
 	})
 
@@ -131,7 +131,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 
 				return cmp.Or(err, stepErr, result)
 			}), result)
-			require.Equal(t, "messages", s.sent.list(), []string{"mails"})
+			require.Equal(t, "messages", s.sent.Topics(), []string{"mails"})
 		}
 	})
 
@@ -142,7 +142,7 @@ func TestAMessageWithoutTheContext(t *testing.T) {
 		})
 
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "nacked")
-		require.Equal(t, "messages", s.sent.list(), nil)
+		require.Equal(t, "messages", s.sent.Topics(), nil)
 	})
 }
 
@@ -167,7 +167,7 @@ func TestAnErrorBranchThatPublishesNeedsNoChange(t *testing.T) {
 				}))
 
 				require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-				require.Equal(t, "messages", s.sent.list(), []string{"rejected"})
+				require.Equal(t, "messages", s.sent.Topics(), []string{"rejected"})
 			})
 		}
 	}
@@ -182,7 +182,7 @@ func TestAnErrorBranchThatPublishesNeedsNoChange(t *testing.T) {
 		}, inbox.FailuresOnly(s.poisonQueue(t)), s.Inbox.Middleware)
 
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), []string{"failed", "poison"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"failed", "poison"})
 	})
 
 	testdb.ForEachDialect(t, "if it publishes first, and then goes on after a rejected INSERT", func(t *testing.T, db *testdb.DB) {
@@ -195,7 +195,7 @@ func TestAnErrorBranchThatPublishesNeedsNoChange(t *testing.T) {
 		})
 
 		require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-		require.Equal(t, "messages", s.sent.list(), []string{"started"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"started"})
 	})
 }
 
@@ -207,7 +207,7 @@ func TestWhichMessagesWithoutTheContextStayRefused(t *testing.T) {
 		err := s.Handle("e1", func(context.Context) error { return s.events.Publish("later", message.NewMessage("e1", nil)) })
 
 		require.ErrorNames(t, err, "the copy of the handled event at", "messages_test.go:", "a new id", "msg.Context()", "(publish-without-context)")
-		require.Equal(t, "messages", s.sent.list(), nil)
+		require.Equal(t, "messages", s.sent.Topics(), nil)
 	})
 
 	testdb.ForEachDialect(t, "each message if writes may miss the transaction", func(t *testing.T, db *testdb.DB) {
@@ -222,7 +222,7 @@ func TestWhichMessagesWithoutTheContextStayRefused(t *testing.T) {
 		err := s.Handle("e1", func(ctx context.Context) error { return cmp.Or(s.Write(ctx, "charge"), s.announce("paid"), errInvalid) })
 
 		require.ErrorIs(t, err, errInvalid)
-		require.Equal(t, "messages", s.sent.list(), []string{"paid"})
+		require.Equal(t, "messages", s.sent.Topics(), []string{"paid"})
 		s.Log.RequireWarnings(t)
 	})
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -27,7 +26,7 @@ func TestARefusalIsNotRepeated(t *testing.T) {
 				inbox.FailuresOnly(s.poisonQueue(t)), retry, s.Inbox.Middleware)
 
 			require.Equal(t, "the answer", s.deliver(t, "e1"), "acked")
-			require.Equal(t, "messages", s.sent.list(), []string{"poison"})
+			require.Equal(t, "messages", s.sent.Topics(), []string{"poison"})
 			require.Equal(t, "calls", s.calls.Load(), 1)
 		})
 	}
@@ -70,13 +69,7 @@ func TestThePauseOfARefusedConsumer(t *testing.T) {
 					queue = inbox.FailuresOnly(queue)
 				}
 
-				stop := s.start(t, func(msg *message.Message) error {
-					if msg.UUID == "known" {
-						return s.charge(msg)
-					}
-
-					return s.chargeWithoutContext(msg)
-				}, queue, s.Inbox.Middleware)
+				stop := s.start(t, s.refusedUnless("known"), queue, s.Inbox.Middleware)
 
 				s.deliver(t, "known")
 				refuseThree(t, s)
@@ -94,7 +87,7 @@ func TestThePauseOfARefusedConsumer(t *testing.T) {
 				}
 
 				require.Equal(t, "calls", s.calls.Load(), 4)
-				require.Equal(t, "poison copies", len(s.sent.list()), 3)
+				require.Equal(t, "poison copies", len(s.sent.Topics()), 3)
 			})
 		}
 	}
@@ -128,14 +121,9 @@ func TestThePauseOfARefusedConsumer(t *testing.T) {
 	})
 
 	testdb.ForEachDialect(t, "costs a good event one delivery at most, and does not poison it", func(t *testing.T, db *testdb.DB) {
-		s, channel := newService(t, pauseFor(t, db, time.Hour)), gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-		s.router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
-			if msg.UUID == "good" {
-				return s.charge(msg)
-			}
-
-			return s.chargeWithoutContext(msg)
-		}).AddMiddleware(inbox.FailuresOnly(s.poisonQueue(t)), middleware.Timeout(2*time.Second), s.Inbox.Middleware)
+		s, channel := newService(t, pauseFor(t, db, time.Hour)), running.NewPubSub(t)
+		s.router.AddConsumerHandler("billing", "orders", channel, s.refusedUnless("good")).
+			AddMiddleware(inbox.FailuresOnly(s.poisonQueue(t)), middleware.Timeout(2*time.Second), s.Inbox.Middleware)
 		running.Run(t, s.router)
 
 		for _, id := range []string{"r1", "r2", "r3", "good"} {
@@ -143,18 +131,12 @@ func TestThePauseOfARefusedConsumer(t *testing.T) {
 		}
 
 		db.RequireOnce(t, "good")
-		require.Equal(t, "poison copies", len(s.sent.list()), 3)
+		require.Equal(t, "poison copies", len(s.sent.Topics()), 3)
 	})
 
 	testdb.ForEachDialect(t, "does not begin while other events succeed", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, pauseFor(t, db, time.Hour))
-		s.start(t, func(msg *message.Message) error {
-			if msg.UUID[0] == 'e' {
-				return s.charge(msg)
-			}
-
-			return s.chargeWithoutContext(msg)
-		}, inbox.FailuresOnly(s.poisonQueue(t)), s.Inbox.Middleware)
+		s.start(t, s.refusedUnless("e"), inbox.FailuresOnly(s.poisonQueue(t)), s.Inbox.Middleware)
 
 		for n := range 3 {
 			for _, format := range []string{"a%d", "b%d", "e%d"} {

@@ -24,14 +24,7 @@ func TestTheAnswerThatAStoredHandlersGoroutineSees(t *testing.T) {
 	s.startStored(t, func(msg *message.Message) error {
 		call := s.calls.Load()
 
-		go func() {
-			select {
-			case <-msg.Acked():
-				answers <- fmt.Sprint(call, " acked")
-			case <-msg.Nacked():
-				answers <- fmt.Sprint(call, " nacked")
-			}
-		}()
+		go func() { answers <- fmt.Sprint(call, " ", answerTo(msg)) }()
 
 		if call == 1 {
 			return errInvalid
@@ -100,7 +93,7 @@ func TestALateGoroutineOfAFailedAttemptPublishesNothing(t *testing.T) {
 	s.deliver(t, "e1")
 
 	require.ErrorNames(t, s.invoice(require.Await(t, "the handler", first).Context()), "an attempt that has failed")
-	require.Equal(t, "messages", s.sent.list(), nil)
+	require.Equal(t, "messages", s.sent.Topics(), nil)
 }
 
 func TestAMiddlewareThatCallsTheHandlerSeveralTimes(t *testing.T) {
