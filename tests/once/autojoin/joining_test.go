@@ -61,8 +61,8 @@ func TestACallWithoutTheContextJoins(t *testing.T) {
 				s.send("NewMessage"),
 				s.events.Publish("invoices", message.NewMessageWithContext(traced, "a new trace", nil)),
 			)
-			if err == nil && (seen != 4 || len(s.published()) > 0) {
-				return fmt.Errorf("the handler sees %d rows, and has published %v", seen, s.published())
+			if err == nil && (seen != 4 || len(s.broker.UUIDs()) > 0) {
+				return fmt.Errorf("the handler sees %d rows, and has published %v", seen, s.broker.UUIDs())
 			}
 
 			return err
@@ -73,7 +73,7 @@ func TestACallWithoutTheContextJoins(t *testing.T) {
 
 		require.OK(t, errors.Join(s.Handle("e1", handler), s.Handle("e1", handler)))
 		s.RequireOnce(t, "Exec", "a new trace", "prepared", "Begin")
-		require.Equal(t, "published", s.published(), []string{"NewMessage", "a new trace"})
+		require.Equal(t, "published", s.broker.UUIDs(), []string{"NewMessage", "a new trace"})
 		s.Log.RequireWarnings(t)
 	})
 
@@ -161,7 +161,7 @@ func TestACallWithoutTheContextJoins(t *testing.T) {
 			return errorOf(handler(message.NewMessage(ids[i], make([]byte, i%2))))
 		}))
 		s.RequireOnce(t, ids...)
-		require.Equal(t, "published", len(s.published()), len(ids))
+		require.Equal(t, "published", len(s.broker.UUIDs()), len(ids))
 		s.Log.RequireWarnings(t)
 	})
 }

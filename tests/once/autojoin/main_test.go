@@ -6,8 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"slices"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -17,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -24,15 +23,14 @@ func TestMain(m *testing.M) { leaks.Verify(m) }
 
 var errFailed = errors.New("failed on purpose")
 
-// service has the option, and is also the broker of its publisher.
+// service has the option and a publisher.
 type service struct {
 	*fixture.Service
 
 	joined *sql.DB
 	events message.Publisher
 
-	mu   sync.Mutex
-	sent []string
+	broker running.Recorder
 }
 
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
@@ -43,11 +41,7 @@ func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	s := &service{Service: &fixture.Service{DB: db, Inbox: ib, Log: log}, joined: ib.DB()}
 	t.Cleanup(func() { require.OK(t, s.joined.Close()) })
 
-	var err error
-
-	s.events, err = s.Inbox.Publisher("events", s)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, s.events.Close()) })
+	s.events = s.newPublisher(t, "events", &s.broker)
 
 	return s
 }
@@ -57,22 +51,13 @@ func on(t *testing.T, engines []testdb.Engine, sentence string, test func(t *tes
 	testdb.ForEach(t, engines, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
 }
 
-func (s *service) Publish(_ string, messages ...*message.Message) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *service) newPublisher(t *testing.T, name string, broker message.Publisher) message.Publisher {
+	t.Helper()
 
-	s.sent = append(s.sent, message.Messages(messages).IDs()...)
+	publisher := fixture.NewPublisher(t, s.Inbox, name, broker)
+	t.Cleanup(func() { require.OK(t, publisher.Close()) })
 
-	return nil
-}
-
-func (*service) Close() error { return nil }
-
-func (s *service) published() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return slices.Clone(s.sent)
+	return publisher
 }
 
 // write and send have no context.
@@ -106,7 +91,7 @@ func (s *service) fail(t *testing.T, fn func(ctx context.Context) error) {
 func (s *service) requireOnly(t *testing.T, names ...string) {
 	t.Helper()
 	s.RequireOnce(t, names...)
-	require.Equal(t, "published", s.published(), names)
+	require.Equal(t, "published", s.broker.UUIDs(), names)
 }
 
 func errorOf[T any](_ T, err error) error { return err }

@@ -17,19 +17,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// publisherFunc is a broker that calls a function for each message.
-type publisherFunc func(msg *message.Message) error
-
-func (publisherFunc) Close() error { return nil }
-
-func (f publisherFunc) Publish(_ string, messages ...*message.Message) (err error) {
-	for _, msg := range messages {
-		err = errors.Join(err, f(msg))
-	}
-
-	return err
-}
-
 // elsewhere calls fn on another goroutine, and waits for it.
 func elsewhere(fn func() error) error {
 	return running.Concurrently(1, func(int) error { return fn() })
@@ -63,10 +50,7 @@ func TestTheWorkOfOthersStaysOutside(t *testing.T) {
 	})
 
 	on(t, testdb.Servers, "for a message with WithoutTx whose broker is a table", func(t *testing.T, s *service) {
-		alerts, err := s.Inbox.Publisher("alerts", publisherFunc(func(msg *message.Message) error { return s.write(msg.UUID) }))
-		require.OK(t, err)
-
-		t.Cleanup(func() { require.OK(t, alerts.Close()) })
+		alerts := s.newPublisher(t, "alerts", &running.Sink{Check: func(_ string, msg *message.Message) error { return s.write(msg.UUID) }})
 
 		s.fail(t, func(ctx context.Context) error {
 			return alerts.Publish("alerts", message.NewMessageWithContext(inbox.WithoutTx(ctx), "alert", nil))
@@ -132,16 +116,13 @@ func TestMessagesOfABatchFunctionNeedTheirEventsContext(t *testing.T) {
 
 			var wrong atomic.Int64
 
-			mails, err := s.Inbox.Publisher("mails", publisherFunc(func(msg *message.Message) error {
+			mails := s.newPublisher(t, "mails", &running.Sink{Check: func(_ string, msg *message.Message) error {
 				if msg.Context().Value(tenantKey{}) != string(msg.Payload) {
 					wrong.Add(1)
 				}
 
 				return nil
-			}))
-			require.OK(t, err)
-
-			t.Cleanup(func() { require.OK(t, mails.Close()) })
+			}})
 
 			collect := inbox.Batch(func(_ context.Context, _ *sql.Tx, events []*message.Message) (err error) {
 				for _, event := range events {
