@@ -94,7 +94,7 @@ func TestCollisions(t *testing.T) {
 
 	const n = 30
 
-	for _, mode := range []string{"middleware", "store on failure", "store first"} {
+	for _, mode := range collisionModes {
 		testdb.ForEachDialect(t, mode+": are kept, reported, and logged once", func(t *testing.T, db *testdb.DB) {
 			s := startColliding(t, db, mode)
 			s.broker.Deliver(t, sameIDs(n, "", "")...)
@@ -151,20 +151,13 @@ func TestCollisions(t *testing.T) {
 func TestErasingAnEventWithCollisions(t *testing.T) {
 	t.Parallel()
 
-	keyOf := func(id string) inbox.Key {
-		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
-	}
-
 	for _, mode := range []string{"store on failure", "store first"} {
 		testdb.ForEachDialect(t, mode+": erases its dead letters, but not the reverse", func(t *testing.T, db *testdb.DB) {
 			s := startColliding(t, db, mode, inbox.WithCollisionDeadLetters())
-			s.broker.Deliver(t, sameIDs(2, "placed")...)
-			require.Eventually(t, "the events are processed", func() bool {
-				return len(testdb.Entries(t, s.Inbox, inbox.Filter{State: inbox.StateProcessed})) == 2
-			})
+			s.place(t, 2)
 			s.broker.Deliver(t, sameIDs(2, "paid", "shipped")...)
 
-			erased, err := s.Erase(t.Context(), keyOf("e0"))
+			erased, err := s.Erase(t.Context(), orderKey("e0"))
 			require.OK(t, err)
 			require.Equal(t, "erased keys", erased, 1)
 

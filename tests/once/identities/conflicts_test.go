@@ -73,10 +73,7 @@ func TestConflicts(t *testing.T) {
 	testdb.ForEach(t, mysql, "a registration waits for another replica's", func(t *testing.T, db *testdb.DB) {
 		deploy(t, db, "billing", "orders")
 
-		other, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		_, err = other.ExecContext(t.Context(), "UPDATE "+db.Table("inbox_upkeep")+" SET ends_at = NULL WHERE duty = 'consumer billing'")
-		require.OK(t, err)
+		other := db.Hold(t, "UPDATE "+db.Table("inbox_upkeep")+" SET ends_at = NULL WHERE duty = 'consumer billing'")
 		time.AfterFunc(3*time.Second, func() { _ = other.Rollback() }) // longer than a heartbeat waits for its lock
 
 		deploy(t, db, "billing", "sales").awaitWarning(t, "topic", "sales")

@@ -36,7 +36,7 @@ func TestFormerIdentityOldAndNewSideBySide(t *testing.T) {
 				toOld := old.start(t, "billing", "orders", old.write, oldOptions...)
 				toNew := renamed.start(t, "invoicing", "orders", renamed.write, newOptions...)
 
-				ids := numbers(12)
+				ids := running.Numbered("%d", 12)
 				toOld.DeliverIDs(t, ids[:4]...)
 				toNew.DeliverIDs(t, ids[:6]...)
 

@@ -3,7 +3,6 @@ package identities_test
 import (
 	"io"
 	"iter"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -27,14 +27,6 @@ func eventsOf(ids ...string) iter.Seq2[inbox.Event, error] {
 	}
 }
 
-func numbers(n int) (ids []string) {
-	for i := range n {
-		ids = append(ids, strconv.Itoa(i))
-	}
-
-	return ids
-}
-
 func (s *service) requireImport(t *testing.T, want int64, ids ...string) {
 	t.Helper()
 
@@ -48,7 +40,7 @@ func TestImport(t *testing.T) {
 	testdb.ForEach(t, engines, "is repeatable, keeps dead letters, and stops at bad input", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
 		testdb.Bury(t, s.Inbox, "billing", "orders", io.EOF, newMessage("dead", ""))
-		s.requireImport(t, 1002, append(numbers(1002), "1001", "dead")...)
+		s.requireImport(t, 1002, append(running.Numbered("%d", 1002), "1001", "dead")...)
 		s.requireImport(t, 0, "0", "1001")
 		s.requireImport(t, 0)
 		require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 1)
@@ -101,7 +93,7 @@ func TestImportCutOverWithoutDowntime(t *testing.T) {
 	}
 
 	db := testdb.OpenWithEffects(t, testdb.Default())
-	s, processed, ids := newService(t, db), db.Table("processed"), numbers(20)
+	s, processed, ids := newService(t, db), db.Table("processed"), running.Numbered("%d", 20)
 	db.Exec(t, "CREATE TABLE "+processed+" (id text PRIMARY KEY)")
 
 	handWritten := "WITH new AS (INSERT INTO " + processed + " VALUES ($1) ON CONFLICT DO NOTHING RETURNING id) " +

@@ -2,7 +2,6 @@ package identities_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -38,24 +37,24 @@ func TestIDsInLargeBodies(t *testing.T) {
 			t.Parallel()
 
 			calls := 0
-			ib := testdb.OpenWithEffects(t, testdb.Default()).New(t, opt, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
-			handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) {
-				calls++
+			ib := testdb.OpenWithEffects(t, testdb.Default()).New(t, opt, fixture.Consumer("billing"))
+			handle := func(data string) error {
+				return fixture.Handle(ib, published(data), func(context.Context) error {
+					calls++
 
-				return nil, nil
-			})
+					return nil
+				})
+			}
 
 			for range 2 {
-				_, err := handle(published(large))
-				require.OK(t, err)
+				require.OK(t, handle(large))
 			}
 
 			require.Equal(t, "calls for a republished event", calls, 1)
 
-			_, err := handle(published(deep))
-			if !errors.Is(err, inbox.ErrNoEventID) || !strings.Contains(err.Error(), "10,000 levels") {
-				t.Errorf("a deep body got the error %v, want the limit", err)
-			}
+			err := handle(deep)
+			require.ErrorIs(t, err, inbox.ErrNoEventID)
+			require.ErrorNames(t, err, "10,000 levels")
 
 			require.Equal(t, "calls after a deep body", calls, 1)
 		})
@@ -65,13 +64,12 @@ func TestIDsInLargeBodies(t *testing.T) {
 		t.Parallel()
 
 		ib := testdb.OpenWithEffects(t, testdb.Default()).New(t, inbox.WithEventID(eventid.Header("event_id"), eventid.JSON("id")),
-			inbox.WithKnownProducers(), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+			inbox.WithKnownProducers(), fixture.Consumer("billing"))
 
 		msg := published(deep)
 		msg.Metadata.Set("event_id", "e2")
 
-		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
-		require.OK(t, err)
+		require.OK(t, fixture.Handle(ib, msg, func(context.Context) error { return nil }))
 	})
 }
 

@@ -10,18 +10,15 @@ import (
 	"strings"
 	"testing"
 
-	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/cloudevents/sdk-go/v2/binding"
 	"github.com/cloudevents/sdk-go/v2/event"
 	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
-	"github.com/go-chi/chi"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -102,14 +99,7 @@ func TestWebhooksAndTheCloudEventsSDKThroughHTTP(t *testing.T) {
 
 	// The CloudEvent has another payload in each of its two modes.
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers(), inbox.WithoutCollisionDeadLetters("/shop"))
-	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
-
-	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: unmarshalWebhook}, nil)
-	require.OK(t, err)
-
-	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/hooks", sub, s.write)
-	require.OK(t, err)
-	running.Run(t, router)
+	mux := s.serve(t, "/hooks", unmarshalWebhook)
 
 	request := func(body string, headers ...string) *http.Request {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/hooks", strings.NewReader(body))

@@ -78,7 +78,7 @@ func TestFormerIdentityThatSeveralEventsShare(t *testing.T) {
 			changed.AwaitOnce(t, "e1", "e4", "e5")
 			require.Equal(t, "collisions with the old record", collisions.Load(), 2)
 
-			_, err := changed.Inbox.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o2"}))
+			_, err := changed.Inbox.Erase(t.Context(), orderKey("o2"))
 			require.OK(t, err)
 
 			toNew.Deliver(t, event("e4", "o2"), event("e6", "o2"))
@@ -139,18 +139,12 @@ func TestFormerIdentityLeavesNoCopyOfOutputs(t *testing.T) {
 	t.Parallel()
 
 	eventOf := func(id string) inbox.Event { return inbox.Event{Consumer: "billing", ID: id} }
-	outputs := func(t *testing.T, db *testdb.DB) int {
-		t.Helper()
-
-		return db.Count(t, "inbox_outputs")
-	}
 
 	testdb.ForEach(t, engines, "after they are published", func(t *testing.T, db *testdb.DB) {
 		db.SetTiming(t, func(d *timing.Durations) { d.Forget = time.Hour })
 		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)
 
-		publisher, err := s.Inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
-		require.OK(t, err)
+		publisher := fixture.NewPublisher(t, s.Inbox, "events", gochannel.NewGoChannel(gochannel.Config{}, nil))
 
 		unpublished := s.deliver(t, newMessage("e1", "", "order", "o1"))[0].UUID
 
@@ -160,9 +154,9 @@ func TestFormerIdentityLeavesNoCopyOfOutputs(t *testing.T) {
 			}))
 		}
 
-		require.Equal(t, "outputs, with a copy for each order", outputs(t, db), 5)
+		require.Equal(t, "outputs, with a copy for each order", db.Count(t, "inbox_outputs"), 5)
 		require.OK(t, publisher.Close())
-		require.Equal(t, "outputs of the unpublished event, with their copy", outputs(t, db), 2)
+		require.Equal(t, "outputs of the unpublished event, with their copy", db.Count(t, "inbox_outputs"), 2)
 		require.Equal(t, "output for an old process",
 			newService(t, db, fixture.Consumer("billing")).deliver(t, newMessage("o1", ""))[0].UUID, unpublished)
 	})
@@ -171,12 +165,12 @@ func TestFormerIdentityLeavesNoCopyOfOutputs(t *testing.T) {
 		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)
 		s.deliver(t, newMessage("e1", "", "order", "o1"))
 		second := s.deliver(t, newMessage("e2", "", "order", "o1"))[0].UUID
-		require.Equal(t, "outputs, with the first event's copy", outputs(t, db), 3)
+		require.Equal(t, "outputs, with the first event's copy", db.Count(t, "inbox_outputs"), 3)
 
 		erased, err := s.Inbox.Erase(t.Context(), inbox.KeyOf(eventOf("e1")))
 		require.OK(t, err)
 		require.Equal(t, "erased events", erased, 1)
-		require.Equal(t, "outputs", outputs(t, db), 1)
+		require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 1)
 		require.Equal(t, "the other event's output", s.deliver(t, newMessage("e2", "", "order", "o1"))[0].UUID, second)
 
 		s.deliver(t, newMessage("e1", "", "order", "o1"))
@@ -190,7 +184,7 @@ func TestFormerIdentityLeavesNoCopyOfOutputs(t *testing.T) {
 
 		_, err := s.Inbox.Forget(t.Context(), eventOf("e1"))
 		require.OK(t, err)
-		require.Equal(t, "outputs", outputs(t, db), 0)
+		require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 0)
 
 		s.deliver(t, newMessage("e1", "", "order", "o1", "effect", "again"))
 		db.RequireOnce(t, "e1", "again")
@@ -211,7 +205,7 @@ func TestFormerIdentityWithShardKeys(t *testing.T) {
 			broker.Deliver(t, event("e1"), event("e2"))
 			s.AwaitOnce(t, "o1/e1", "o1/e2")
 
-			_, err := s.Inbox.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o1"}))
+			_, err := s.Inbox.Erase(t.Context(), orderKey("o1"))
 			require.OK(t, err)
 
 			broker.Deliver(t, event("e1"), event("e3"))

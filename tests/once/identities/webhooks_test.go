@@ -17,6 +17,21 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
+// serve handles the requests to a path as events.
+func (s *service) serve(t *testing.T, path string, unmarshal wmhttp.UnmarshalMessageFunc) http.Handler {
+	t.Helper()
+
+	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
+	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: unmarshal}, nil)
+	require.OK(t, err)
+
+	_, err = s.Inbox.AddConsumerHandler(router, "billing", path, sub, s.write)
+	require.OK(t, err)
+	running.Run(t, router)
+
+	return mux
+}
+
 // UnmarshalGitHub is the example in docs/recipes.md; tests/repository/docs keeps both copies equal.
 func TestWebhooksWithABadSignatureDoNotUseUpTheirId(t *testing.T) {
 	t.Parallel()
@@ -28,14 +43,7 @@ func TestWebhooksWithABadSignatureDoNotUseUpTheirId(t *testing.T) {
 	)
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers())
-	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
-
-	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: UnmarshalGitHub([]byte(secret))}, nil)
-	require.OK(t, err)
-
-	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/github", sub, s.write)
-	require.OK(t, err)
-	running.Run(t, router)
+	mux := s.serve(t, "/github", UnmarshalGitHub([]byte(secret)))
 
 	post := func(body, signature string) int {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/github", strings.NewReader(body))
