@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -39,7 +40,7 @@ func TestFaultsThatLookLikeCancellationsWhileABatchIsDelivered(t *testing.T) {
 func enumerateInBatches(t *testing.T, faults scenario) {
 	t.Helper()
 
-	values := routerValues(t)
+	values := running.HandlerContext(t, "invoices")
 
 	for _, engine := range testdb.Sample(t, "", faults.engines(1)...) {
 		t.Run(engine.Name, func(t *testing.T) {
@@ -78,9 +79,7 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 	db.SetMaxOpenConns(1)
 
 	ib, err := inbox.New(db, s.db.Engine.Dialect, inbox.WithTable(s.db.Inbox()), inbox.WithBatching(10), inbox.WithLogger(watermill.NopLogger{}))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.OK(s.t, err)
 
 	p := process{db, ib}
 	defer p.stop(s.t)
@@ -107,8 +106,7 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 	)
 
 	deliver := func(ctx context.Context, i int) error {
-		msg := message.NewMessage(events[i], []byte("payload"))
-		msg.SetContext(ctx)
+		msg := message.NewMessageWithContext(ctx, events[i], []byte("payload"))
 
 		defer msg.Nack() // see stage.deliver
 
@@ -122,11 +120,7 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 		return err
 	}
 
-	deliveries.Go(func() {
-		msg := message.NewMessage("gate", nil)
-		msg.SetContext(s.values)
-		_, _ = handler(msg)
-	})
+	deliveries.Go(func() { _, _ = handler(message.NewMessageWithContext(s.values, "gate", nil)) })
 	<-entered
 
 	for i := range events {
@@ -172,15 +166,12 @@ func (s *stage) requireLockTimeout(db *sql.DB, faults []faultdriver.Fault) {
 	}
 
 	passed, timeout := s.connector.Passed(), 0
-	if err := db.QueryRowContext(s.values, "SELECT @@innodb_lock_wait_timeout").Scan(&timeout); err != nil {
-		s.t.Fatal(err)
-	}
+	require.OK(s.t, db.QueryRowContext(s.values, "SELECT @@innodb_lock_wait_timeout").Scan(&timeout))
 
 	if timeout != 10 && !slices.Contains(passed, "connect") {
 		s.t.Fatalf("faults %v: the session's lock timeout is %d s, not 10\nboundaries: %q", faults, timeout, passed)
 	}
 
-	if _, err := db.ExecContext(s.values, "SET innodb_lock_wait_timeout = 10, autocommit = 1"); err != nil {
-		s.t.Fatal(err)
-	}
+	_, err := db.ExecContext(s.values, "SET innodb_lock_wait_timeout = 10, autocommit = 1")
+	require.OK(s.t, err)
 }

@@ -10,13 +10,14 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestFaultsWhileOutputsAreDeleted(t *testing.T) {
 	t.Parallel()
 
-	values := routerValues(t)
+	values := running.HandlerContext(t, "invoices")
 
 	for _, engine := range testdb.Sample(t, "", scenario{}.engines(0)...) {
 		t.Run(engine.Name, func(t *testing.T) {
@@ -30,9 +31,7 @@ func TestFaultsWhileOutputsAreDeleted(t *testing.T) {
 			s.runDeletion(p) // prepares the statements
 
 			boundaries := s.runDeletion(p)
-			if boundaries == 0 {
-				t.Fatal("the deletion sent nothing")
-			}
+			require.Equal(t, "the deletion has sent something", boundaries > 0, true)
 
 			for at := 1; at <= boundaries; at++ {
 				for _, kind := range faultdriver.Kinds {

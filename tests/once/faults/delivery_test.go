@@ -2,7 +2,6 @@ package faults_test
 
 import (
 	"bytes"
-	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
@@ -23,31 +21,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
-
-// routerValues returns a context as a router makes it for a handler with a publish topic.
-func routerValues(t *testing.T) context.Context {
-	t.Helper()
-
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-
-	pubSub := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
-	if err := pubSub.Publish("orders", message.NewMessage(watermill.NewUUID(), nil)); err != nil {
-		t.Fatal(err)
-	}
-
-	values := make(chan context.Context, 1)
-
-	router.AddHandler("billing", "orders", pubSub, "invoices", pubSub, func(msg *message.Message) ([]*message.Message, error) {
-		values <- context.WithoutCancel(msg.Context())
-
-		return nil, nil
-	})
-
-	stop := running.Run(t, router)
-	defer stop()
-
-	return require.Await(t, "a message", values)
-}
 
 // process simulates a process: it has its own connections and inbox.
 type process struct {
@@ -65,7 +38,7 @@ func (s *stage) start() process {
 	}
 
 	if s.outbox {
-		opts = append(opts, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) { return outbox{s, tx}, nil }))
+		opts = append(opts, inbox.WithOutbox(s.newOutbox))
 	}
 
 	db := sql.OpenDB(s.connector)
@@ -79,9 +52,7 @@ func (s *stage) start() process {
 	}
 
 	ib, err := inbox.New(db, s.db.Engine.Dialect, opts...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.OK(s.t, err)
 
 	return process{db, ib}
 }
@@ -201,17 +172,14 @@ func (s *stage) prepare(p process, event string, sent *outputs) {
 
 	// The second delivery is a duplicate. After a duplicate, the inbox looks events up before it claims them.
 	for range 2 {
-		if err := s.deliver(p, event, sent); err != nil {
-			s.t.Fatalf("no fault: %v", err)
-		}
+		require.OK(s.t, s.deliver(p, event, sent))
 	}
 }
 
 // deliver delivers an event in a new message, as brokers do. It nacks the message like a router whose publisher fails, so
 // that each later delivery must return the outputs again.
 func (s *stage) deliver(p process, event string, sent *outputs) error {
-	msg := message.NewMessage(event, []byte("payload"))
-	msg.SetContext(s.values)
+	msg := message.NewMessageWithContext(s.values, event, []byte("payload"))
 
 	defer msg.Nack()
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,14 +24,7 @@ func TestTransactionEndedByAStatementThroughAWrappedDriver(t *testing.T) {
 			db.New(t)
 			insert := "INSERT INTO " + db.EffectsTable(t) + " (event) VALUES ('e')"
 
-			wrapped := sql.OpenDB(connect(t, db))
-			t.Cleanup(func() { wrapped.Close() })
-
-			ib, err := inbox.New(wrapped, engine.Dialect, inbox.WithTable(db.Inbox()),
-				fixture.Consumer("billing"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			ib := db.WithPool(t, sql.OpenDB(connect(t, db))).NewUnmigrated(t, fixture.Consumer("billing"))
 
 			runs := 0
 			handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -50,13 +44,11 @@ func TestTransactionEndedByAStatementThroughAWrappedDriver(t *testing.T) {
 				return nil, nil
 			})
 
-			if _, err := handler(message.NewMessage("e", nil)); err == nil {
-				t.Error("acked although the handler rolled back")
-			}
+			_, err := handler(message.NewMessage("e", nil))
+			require.Equal(t, "acked although the handler rolled back", err == nil, false)
 
-			if _, err := handler(message.NewMessage("e", nil)); err != nil {
-				t.Error(err)
-			}
+			_, err = handler(message.NewMessage("e", nil))
+			require.OK(t, err)
 
 			db.RequireOnce(t, "e")
 		})

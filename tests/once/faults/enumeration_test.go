@@ -79,7 +79,7 @@ func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
 		{name: "that_look_like_cancellations", cancelled: true, warm: true, outbox: true},
 	}
 
-	values := routerValues(t)
+	values := running.HandlerContext(t, "invoices")
 
 	for i, s := range scenarios {
 		if !s.warm && !running.Slow(t) { // each delivery connects and prepares again

@@ -12,6 +12,8 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -65,15 +67,9 @@ func connect(t *testing.T, db *testdb.DB) *faultdriver.Connector {
 	}
 
 	c, err := faultdriver.Wrap(db.Engine.Driver, db.DSN+parameter)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
 
-	t.Cleanup(func() {
-		if err := c.CloseIdle(); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { require.OK(t, c.CloseIdle()) })
 
 	return c
 }
@@ -131,25 +127,20 @@ func (s *stage) write(msg *message.Message) ([]*message.Message, error) {
 	return out, nil
 }
 
-// outbox is a publisher that writes to a table.
-type outbox struct {
-	stage *stage
-	tx    *sql.Tx
-}
+// newOutbox returns a publisher that writes to a table.
+func (s *stage) newOutbox(tx *sql.Tx) (message.Publisher, error) {
+	insert := s.db.Bind("INSERT INTO " + s.db.Table("outbox") + " (event, uuid) VALUES ($1, $2)")
 
-func (o outbox) Publish(_ string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		_, err := o.tx.ExecContext(context.Background(), o.stage.db.Bind("INSERT INTO "+o.stage.db.Table("outbox")+" (event, uuid) VALUES ($1, $2)"),
-			msg.Metadata.Get("event"), msg.UUID)
-		if err != nil {
-			return err
+	return running.PublisherFunc(func(_ string, messages ...*message.Message) error {
+		for _, msg := range messages {
+			if _, err := tx.ExecContext(context.Background(), insert, msg.Metadata.Get("event"), msg.UUID); err != nil {
+				return err
+			}
 		}
-	}
 
-	return nil
+		return nil
+	}), nil
 }
-
-func (o outbox) Close() error { return nil }
 
 // requireOnce fails unless each event of the stage has its effects exactly once.
 func (s *stage) requireOnce() {
@@ -163,7 +154,7 @@ func (s *stage) requireOnce() {
 	column := map[string]string{"effects": "event", "inbox": "event_id", "outbox": "event"}
 
 	for table, rows := range want {
-		if n := s.db.Int(s.t, "SELECT count(*) FROM "+s.db.Table(table)); n != rows*s.events {
+		if n := s.db.Count(s.t, table); n != rows*s.events {
 			s.t.Errorf("%d rows in %s for %d events, want %d", n, table, s.events, rows*s.events)
 		}
 
