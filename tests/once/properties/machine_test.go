@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -93,12 +94,7 @@ func newMachine(t *testing.T, seed uint64) *machine {
 	db := testdb.Open(t, testdb.PQ)
 	db.New(t)
 
-	pgx, err := sql.Open(testdb.PGX.Driver, db.DSN)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() { pgx.Close() })
+	pgx := testdb.Reopen(t, testdb.PGX, db.DSN, db.Schema).DB
 
 	for _, pool := range []*sql.DB{db.DB, pgx} {
 		t.Cleanup(timing.Set(pool, func(d *timing.Durations) { d.Refusal = time.Millisecond }))
@@ -134,9 +130,7 @@ func (m *machine) restart(process int) {
 	), m.options[process]...)
 
 	ib, err := inbox.New(m.pools[process], inbox.Postgres, opts...)
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	require.OK(m.t, err)
 
 	m.processes[process] = ib
 	m.t.Cleanup(func() { ib.DB().Close() })
@@ -200,13 +194,9 @@ func (m *machine) forget(process int, ev event) {
 	m.t.Helper()
 
 	known, err := m.processes[process].Forget(m.t.Context(), inbox.Event{Consumer: consumers[ev.consumer], ID: m.ids[ev.id]})
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	require.OK(m.t, err)
 
-	if err := m.model.forgot(ev, known); err != nil {
-		m.t.Fatal(err)
-	}
+	require.OK(m.t, m.model.forgot(ev, known))
 }
 
 func (m *machine) deliver(group ...*delivery) {
@@ -225,11 +215,7 @@ func (m *machine) deliver(group ...*delivery) {
 		running.Wait()
 	}()
 
-	select {
-	case <-done:
-	case <-time.After(time.Minute):
-		m.t.Fatal("a delivery waits for a transaction that nobody will end")
-	}
+	require.Await(m.t, "the deliveries, which may wait for a transaction that nobody will end", done)
 
 	if err := m.model.delivered(group); err != nil {
 		m.t.Fatalf("%v: %v", group, err)

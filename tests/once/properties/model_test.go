@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/internal/core/refuse"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -144,19 +145,13 @@ func (d *delivery) check(stored []string) error {
 func (m *model) compare(t *testing.T, db *testdb.DB) {
 	t.Helper()
 
-	if effects := db.Effects(t); !maps.Equal(effects, m.effects) {
-		t.Errorf("effects %v, in the model %v", effects, m.effects)
-	}
+	require.Equal(t, "effects", db.Effects(t), m.effects)
 
 	// The letter of a refused event has a record too, which is never processed.
-	if n := db.Int(t, "SELECT count(processed_at) FROM "+db.Inbox()); n != len(m.processed) {
-		t.Errorf("%d events in the inbox, %d in the model", n, len(m.processed))
-	}
+	require.Equal(t, "events in the inbox", db.Int(t, "SELECT count(processed_at) FROM "+db.Inbox()), len(m.processed))
 
 	withOutputs := maps.Clone(m.processed)
 	maps.DeleteFunc(withOutputs, func(_ event, outputs []string) bool { return len(outputs) == 0 })
 
-	if n := db.Count(t, "inbox_outputs"); n != len(withOutputs) {
-		t.Errorf("outputs of %d events in the inbox, of %d in the model", n, len(withOutputs))
-	}
+	require.Equal(t, "events with outputs", db.Count(t, "inbox_outputs"), len(withOutputs))
 }
