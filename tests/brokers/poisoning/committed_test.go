@@ -8,10 +8,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -28,18 +27,10 @@ func TestMain(m *testing.M) {
 func TestAnOutputWithoutAQueuePoisonsNothing(t *testing.T) {
 	t.Parallel()
 
-	url, topic := servers.Addr(t, "rabbitmq"), "receipts-"+watermill.NewShortUUID()
+	preset, topic := clients.PresetOf(t, "rabbitmq"), clients.NewName()
 
-	pub, err := amqp.NewDurablePublisher(url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	fixture.RequireOutputsSurvive(t, pub, topic, func() func() []*message.Message {
-		sub, err := amqp.NewDurableSubscriber(url, "mailing")
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-		return running.Collect(t, sub, topic)
+	fixture.RequireOutputsSurvive(t, preset.Publisher(t), topic, func() func() []*message.Message {
+		return running.Collect(t, preset.Subscriber(t, "mailing"), topic)
 	})
 }
 
@@ -49,23 +40,16 @@ func TestAnOutageOfRedisPoisonsNothing(t *testing.T) {
 	addr, topic := servers.Addr(t, "redis"), "receipts-"+watermill.NewShortUUID()
 
 	line, err := wire.New(addr)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
+	running.CloseLater(t, line, err)
 
-	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(&redis.Options{Addr: line.Addr()})}, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	pub := clients.RedisPublisher(t, line.Addr())
 
 	plugIn := line.Unplug()
 
 	fixture.RequireOutputsSurvive(t, pub, topic, func() func() []*message.Message {
 		plugIn()
 
-		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
-			Client: redis.NewClient(&redis.Options{Addr: addr}), ConsumerGroup: "mailing",
-		}, nil)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		sub := clients.RedisSubscriber(t, addr, redisstream.SubscriberConfig{ConsumerGroup: "mailing"})
 
 		return running.Collect(t, sub, topic)
 	})
@@ -81,8 +65,7 @@ func TestAnUnknownPublisherErrorIsReportedInsteadOfPoisoned(t *testing.T) {
 		s, broker, orders := fixture.NewShop(t, db), new(fixture.Invoicing), running.NewPubSub(t)
 		broker.Down.Store(true)
 
-		events, err := s.Inbox.Publisher("events", broker)
-		require.OK(t, err)
+		events := fixture.NewPublisher(t, s.Inbox, "events", broker)
 
 		s.Start(t, orders, "orders", func(msg *message.Message) error {
 			return events.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))

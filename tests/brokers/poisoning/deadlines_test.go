@@ -11,19 +11,17 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
-	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/go-chi/chi"
-	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
 )
 
 func work(msg *message.Message, d time.Duration) error {
@@ -107,21 +105,11 @@ func TestWebhooksThatWaitForThePoolAreNotPoisoned(t *testing.T) {
 func TestAHungHandlerOnWatermillSQLIsPoisonedOnce(t *testing.T) {
 	t.Parallel()
 
-	// On PostgreSQL, the transactions of other tests would delay the subscriber.
-	db, topics := testdb.OpenWithEffects(t, testdb.PQ), wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB)
+	db, topics := testdb.OpenWithEffects(t, testdb.PQ), testdb.Open(t, testdb.MySQL).DB
 	db.SetDuration(t, "Grace", time.Second)
 	db.SetDuration(t, "Overtime", time.Second)
 
-	deadline, schema := 2*time.Second, wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
-
-	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema, AutoInitializeSchema: true}, nil)
-	require.OK(t, err)
-
-	sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
-		SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
-		AckDeadline: &deadline, PollInterval: 20 * time.Millisecond,
-	}, nil)
-	require.OK(t, err)
+	pub, sub := clients.SQLPublisher(t, topics), clients.SQLSubscriber(t, topics, 2*time.Second)
 	require.OK(t, pub.Publish("orders", message.NewMessage("hangs", []byte("{}")), message.NewMessage("healthy", []byte("{}"))))
 
 	s := fixture.NewShop(t, db)
@@ -177,9 +165,7 @@ func TestThePlainPoisonQueueKeepsAStoppedEventOnCoreNATS(t *testing.T) {
 	topic, core := "orders-"+watermill.NewShortUUID(), wmnats.JetStreamConfig{Disabled: true}
 
 	// Subscribe does not wait for the server, so a message from another connection could arrive first, and be dropped.
-	conn, err := nats.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	conn, _ := clients.NATS(t, servers.Addr(t, "nats"))
 
 	sub, err := wmnats.NewSubscriberWithNatsConn(conn, wmnats.SubscriberSubscriptionConfig{JetStream: core, AckWaitTimeout: time.Second}, nil)
 	require.OK(t, err)

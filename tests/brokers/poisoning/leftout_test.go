@@ -2,19 +2,15 @@ package poisoning_test
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
-	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -33,7 +29,7 @@ func TestABadMessageOfALeftOutHandlerIsPoisoned(t *testing.T) {
 			t.Parallel()
 
 			pub, sub := connect(t)
-			topic := "orders_" + strings.ToLower(watermill.NewULID())
+			topic := clients.NewName()
 			poisoned := running.Collect(t, sub, topic+"_poison")
 
 			poisonQueue, err := middleware.PoisonQueue(pub, topic+"_poison")
@@ -64,44 +60,21 @@ func TestABadMessageOfALeftOutHandlerIsPoisoned(t *testing.T) {
 }
 
 func connectRabbitMQ(t *testing.T) (message.Publisher, message.Subscriber) {
-	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-	config.Publish.ConfirmDelivery = true
+	config := clients.DurableQueue(t)
 
-	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	running.CloseLater(t, pub, err)
-
-	sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
-	running.CloseLater(t, sub, err)
-
-	return pub, sub
+	return clients.AMQPPublisher(t, config), clients.AMQPSubscriber(t, config)
 }
 
 func connectRedis(t *testing.T) (message.Publisher, message.Subscriber) {
 	addr := servers.Addr(t, "redis")
 
-	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(&redis.Options{Addr: addr})}, nil)
-	running.CloseLater(t, pub, err)
-
-	sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
-		Client: redis.NewClient(&redis.Options{Addr: addr}), ConsumerGroup: "shop",
-	}, nil)
-	running.CloseLater(t, sub, err)
-
-	return pub, sub
+	return clients.RedisPublisher(t, addr), clients.RedisSubscriber(t, addr, redisstream.SubscriberConfig{ConsumerGroup: "shop"})
 }
 
-// connectWatermillSQL uses MariaDB, because on PostgreSQL the transactions of other tests would delay the subscriber.
 func connectWatermillSQL(t *testing.T) (message.Publisher, message.Subscriber) {
-	topics, schema := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB), wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
+	const ackDeadline = 30 * time.Second // the default
 
-	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema}, nil)
-	running.CloseLater(t, pub, err)
+	topics := testdb.Open(t, testdb.MySQL).DB
 
-	sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
-		SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
-		PollInterval: 20 * time.Millisecond,
-	}, nil)
-	running.CloseLater(t, sub, err)
-
-	return pub, sub
+	return clients.SQLPublisher(t, topics), clients.SQLSubscriber(t, topics, ackDeadline)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -53,22 +54,16 @@ func newNATSTopic(t *testing.T, connect connectFunc) *natsTopic {
 
 	url, topic := servers.Addr(t, "nats"), &natsTopic{name: "keys-" + watermill.NewShortUUID()}
 
-	conn, err := natsgo.Connect(url)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	_, js := clients.NATS(t, url)
 
-	js, err := conn.JetStream()
-	require.OK(t, err)
-
-	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic.name})
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: topic.name})
 	require.OK(t, err)
 
 	topic.arrived, err = js.SubscribeSync(topic.name)
 	require.OK(t, err)
 
 	topic.publisher, err = connect(url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, topic.publisher.Close()) })
+	running.CloseLater(t, topic.publisher, err)
 
 	return topic
 }
@@ -115,8 +110,7 @@ func TestAnOutputWithAnInvalidNATSKeyDoesNotStallItsQueue(t *testing.T) {
 	forEachNATSPublisher(t, func(t *testing.T, receipts *natsTopic) {
 		s, orders := fixture.NewShop(t, testdb.OpenWithEffects(t, testdb.SQLite)), running.NewBroker()
 
-		events, err := s.Inbox.Publisher("events", receipts.publisher)
-		require.OK(t, err)
+		events := fixture.NewPublisher(t, s.Inbox, "events", receipts.publisher)
 
 		s.Start(t, orders, "orders", func(msg *message.Message) error {
 			receipt := msg.CopyWithContext()
@@ -125,10 +119,8 @@ func TestAnOutputWithAnInvalidNATSKeyDoesNotStallItsQueue(t *testing.T) {
 			return events.Publish(receipts.name, receipt)
 		})
 
-		for _, order := range []*message.Message{withInvalidKey("invalid"), withValidKey("valid")} {
-			orders <- order
-			require.Await(t, "the ack", order.Acked())
-		}
+		orders.Deliver(t, withInvalidKey("invalid"))
+		orders.Deliver(t, withValidKey("valid"))
 
 		require.Eventually(t, "an event is poisoned", func() bool { return len(s.Poisoned()) > 0 })
 		require.Equal(t, "poisoned", running.UUIDs(s.Poisoned()), []string{"invalid"})
@@ -152,7 +144,7 @@ func TestAnOutputWithAnInvalidNATSKeyIsNotRetriedForEver(t *testing.T) {
 
 		running.Run(t, router)
 		orders.DeliverIDs(t, "order")
-		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
+		testdb.AwaitDead(t, ib, 1)
 	})
 }
 
@@ -181,17 +173,16 @@ func TestADeadLettersCopyWithAnInvalidNATSKeyHoldsUpNoOtherCopy(t *testing.T) {
 			ib := testdb.Open(t, testdb.SQLite).New(t, inbox.WithLogger(running.Log(t)))
 			router, orders := running.NewRouter(t), running.NewBroker()
 
-			copies, err := ib.Publisher("poison", poison.publisher)
-			require.OK(t, err)
+			copies := fixture.NewPublisher(t, ib, "poison", poison.publisher)
 
-			_, err = ib.AddConsumerHandler(router, "billing", "orders", orders,
+			_, err := ib.AddConsumerHandler(router, "billing", "orders", orders,
 				func(*message.Message) error { return errors.New("a bad event") },
 				inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(copies, poison.name))
 			require.OK(t, err)
 
 			running.Run(t, router)
 			orders.Deliver(t, withInvalidKey("invalid"))
-			require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
+			testdb.AwaitDead(t, ib, 1)
 			orders.Deliver(t, withValidKey("valid"))
 
 			if name == "the preset" {

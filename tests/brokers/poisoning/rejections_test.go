@@ -17,8 +17,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -32,8 +32,7 @@ func startInvoicing(t *testing.T, pub message.Publisher, topic string, output *m
 
 	s, orders := fixture.NewShop(t, testdb.OpenWithEffects(t, testdb.Default())), running.NewBroker()
 
-	events, err := s.Inbox.Publisher("events", pub)
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, s.Inbox, "events", pub)
 
 	s.Start(t, orders, "orders", func(msg *message.Message) error {
 		invoice := output.Copy()
@@ -92,18 +91,16 @@ func TestAnOutputForAnInvalidTopicIsPoisonedAtOnce(t *testing.T) {
 
 // reconnected is Watermill's AMQP publisher with a new connection for each call. A long key closes the connection, and
 // the shop's Retry is too quick for the publisher to reconnect.
-type reconnected struct{ config wmamqp.Config }
+func reconnected(config wmamqp.Config) running.PublisherFunc {
+	return func(topic string, messages ...*message.Message) error {
+		pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
+		if err != nil {
+			return err
+		}
 
-func (r reconnected) Publish(topic string, messages ...*message.Message) error {
-	pub, err := wmamqp.NewPublisher(r.config, watermill.NopLogger{})
-	if err != nil {
-		return err
+		return errors.Join(pub.Publish(topic, messages...), pub.Close())
 	}
-
-	return errors.Join(pub.Publish(topic, messages...), pub.Close())
 }
-
-func (reconnected) Close() error { return nil }
 
 func TestAnOutputWithALongAMQPKeyIsPoisonedAtOnce(t *testing.T) {
 	t.Parallel()
@@ -115,11 +112,7 @@ func TestAnOutputWithALongAMQPKeyIsPoisonedAtOnce(t *testing.T) {
 	invoice := invoiceWith("{}")
 	invoice.Metadata.Set(strings.Repeat("x", 256), "")
 
-	preset, err := amqp.NewDurablePublisher(servers.Addr(t, "rabbitmq"))
-	running.CloseLater(t, preset, err)
-
-	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-	config.Publish.ConfirmDelivery = true
+	preset, config := clients.PresetOf(t, "rabbitmq").Publisher(t), clients.DurableQueue(t)
 
 	for name, c := range map[string]struct {
 		pub    message.Publisher
@@ -127,8 +120,8 @@ func TestAnOutputWithALongAMQPKeyIsPoisonedAtOnce(t *testing.T) {
 		output *message.Message
 	}{
 		"the preset, a metadata key": {preset, "invoices", invoice},
-		"Watermill, a metadata key":  {reconnected{config}, "invoices", invoice},
-		"Watermill, a routing key":   {reconnected{config}, strings.Repeat("x", 256), invoiceWith("{}")},
+		"Watermill, a metadata key":  {reconnected(config), "invoices", invoice},
+		"Watermill, a routing key":   {reconnected(config), strings.Repeat("x", 256), invoiceWith("{}")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
