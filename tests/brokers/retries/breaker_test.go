@@ -15,7 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -24,24 +24,16 @@ import (
 
 func customerOf(msg *message.Message) string { return msg.Metadata[kafka.MetadataRecordKey] }
 
-// connectKeyed returns a server's presets, with the customer as the ordering key.
-func connectKeyed(t *testing.T, server, topic string) (sub message.Subscriber, pub message.Publisher) {
+// keyedPreset returns a server's preset, with the customer as the ordering key.
+func keyedPreset(t *testing.T, server string) clients.Preset {
 	t.Helper()
 
-	var subErr, pubErr error
-
-	if addr := servers.Addr(t, server); server == "kafka" {
-		sub, subErr = kafka.NewDurableSubscriber(addr, topic)
-		pub, pubErr = kafka.NewDurablePublisher(addr)
-	} else {
-		sub, subErr = nats.NewDurableSubscriber(addr, topic, nats.WithOrderingKey(customerOf), patientNATS)
-		pub, pubErr = nats.NewDurablePublisher(addr, patientNATS)
+	preset := clients.PresetOf(t, server)
+	if server != "kafka" { // where the customer is the record's key
+		preset.Key = customerOf
 	}
 
-	require.OK(t, errors.Join(subErr, pubErr))
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	return sub, pub
+	return preset
 }
 
 func TestOpenBreakerLeavesTheBacklogInTheBrokerAndKeepsItsOrder(t *testing.T) {
@@ -62,9 +54,9 @@ func TestOpenBreakerLeavesTheBacklogInTheBrokerAndKeepsItsOrder(t *testing.T) {
 			t.Parallel()
 
 			var (
-				db, topic, router = testdb.Open(t, testdb.Default()), newTopic(), message.NewDefaultRouter(nil)
+				db, topic, router = testdb.Open(t, testdb.Default()), clients.NewName(), message.NewDefaultRouter(nil)
 				ib                = db.New(t, inbox.WithLogger(running.Log(t)), inbox.WithBatching(c.batching))
-				sub, pub          = connectKeyed(t, c.server, topic)
+				sub, pub          = keyedPreset(t, c.server).Subscriber(t, topic), clients.PresetOf(t, c.server).Publisher(t)
 				recovered         atomic.Bool
 				dispatches        atomic.Int32
 				mu                sync.Mutex
@@ -105,7 +97,7 @@ func TestOpenBreakerLeavesTheBacklogInTheBrokerAndKeepsItsOrder(t *testing.T) {
 
 			router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(func(*message.Message) { dispatches.Add(1) }))
 
-			_, err := ib.AddHandler(router, "billing", topic, sub, "none", nopPublisher{}, charge, inbox.WithBackoff(100*time.Millisecond, time.Second))
+			_, err := ib.AddHandler(router, "billing", topic, sub, "none", running.Failing(nil), charge, inbox.WithBackoff(100*time.Millisecond, time.Second))
 			require.OK(t, err)
 			running.Run(t, router)
 			require.Eventually(t, "many dispatches", func() bool { return dispatches.Load() > 2*prefetch })
@@ -127,9 +119,3 @@ func TestOpenBreakerLeavesTheBacklogInTheBrokerAndKeepsItsOrder(t *testing.T) {
 		})
 	}
 }
-
-type nopPublisher struct{}
-
-func (nopPublisher) Publish(string, ...*message.Message) error { return nil }
-
-func (nopPublisher) Close() error { return nil }

@@ -7,13 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -52,8 +53,8 @@ func TestKafkasDataIsInEveryAttempt(t *testing.T) {
 			const attempts = 32 // more than a history holds, so it is rewritten
 
 			var (
-				db, addr, topic = testdb.Open(t, testdb.Default()), servers.Addr(t, "kafka"), newTopic()
-				log, seen       = watermill.NewCaptureLogger(), make(chan record, attempts)
+				db, addr, topic = testdb.Open(t, testdb.Default()), servers.Addr(t, "kafka"), clients.NewName()
+				log, seen       = fixture.NewLog(), make(chan record, attempts)
 			)
 
 			start := func(sub message.Subscriber, result error) (*inbox.Inbox, *message.Router) {
@@ -100,14 +101,14 @@ func TestKafkasDataIsInEveryAttempt(t *testing.T) {
 				require.Equal(t, fmt.Sprint("attempt ", n), require.Await(t, "a retry", seen), first)
 			}
 
-			require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
+			testdb.AwaitDead(t, ib, 1)
 			require.OK(t, router.Close())
 
 			ib, _ = start(running.NewBroker(), nil) // which has never seen Kafka
 			letter := testdb.Entries(t, ib, inbox.Filter{Keys: []inbox.Key{testdb.Dead(t, ib)[0].Key}})[0]
 			require.OK(t, ib.RequeueEdited(t.Context(), letter.Key, letter.Revision, []byte("edited")))
 			require.Equal(t, "the attempt after a restart and an edit", require.Await(t, "the last attempt", seen), first)
-			require.Equal(t, "errors in the log, of which the dead letter causes one", len(log.Captured()[watermill.ErrorLogLevel]), 1)
+			require.Equal(t, "errors in the log, of which the dead letter causes one", len(log.Errors()), 1)
 		})
 	}
 }
@@ -117,7 +118,7 @@ func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "that names its type, if the refusal is waived", func(t *testing.T, db *testdb.DB) {
 		var (
-			log, router = watermill.NewCaptureLogger(), message.NewDefaultRouter(nil)
+			log, router = fixture.NewLog(), message.NewDefaultRouter(nil)
 			schema      = wmsql.DefaultPostgreSQLSchema{GenerateMessagesTableName: func(string) string { return db.Table("messages") }}
 			offsets     = wmsql.DefaultPostgreSQLOffsetsAdapter{GenerateMessagesOffsetsTableName: func(string) string { return db.Table("offsets") }}
 			found       = make(chan bool, 1)
@@ -142,9 +143,8 @@ func TestWatermillSQLsTransactionCausesAWarningBeforeAnyRetry(t *testing.T) {
 		require.OK(t, pub.Publish("orders", message.NewMessage("e1", []byte("{}"))))
 		require.Equal(t, "the first attempt has the transaction", require.Await(t, "the handler", found), true)
 
-		require.Eventually(t, "the warning", func() bool { return len(log.Captured()[watermill.ErrorLogLevel]) == 1 })
+		require.Eventually(t, "the warning", func() bool { return len(log.Errors()) == 1 })
 
-		warnings := log.Captured()[watermill.ErrorLogLevel]
-		require.ErrorNames(t, warnings[0].Err, "sql.StdSQLTx")
+		require.ErrorNames(t, log.Errors()[0].Err, "sql.StdSQLTx")
 	})
 }

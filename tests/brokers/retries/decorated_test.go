@@ -7,9 +7,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -17,9 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
-
-// patientNATS lets a preset connect on a busy machine, where the client's 2 s can pass before the process runs again.
-var patientNATS = nats.WithClientConfig(func(o *natsgo.Options) { o.Timeout = require.Patience })
 
 // storeDecorated runs a handler behind a Subscriber, with a decorator around the preset.
 func storeDecorated(t *testing.T, s *fixture.Service, preset message.Subscriber, topic string) {
@@ -42,11 +38,9 @@ func TestHealthSeesAPresetBehindADecorator(t *testing.T) {
 	t.Parallel()
 
 	line, err := wire.New(strings.TrimPrefix(servers.Addr(t, "nats"), "nats://"))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
+	running.CloseLater(t, line, err)
 
-	preset, err := nats.NewDurableSubscriber("nats://"+line.Addr(), "billing", patientNATS, nats.WithLogger(watermill.NopLogger{}))
-	require.OK(t, err)
+	preset := clients.Preset{Broker: "nats", URL: "nats://" + line.Addr(), Logger: watermill.NopLogger{}}.Subscriber(t, "billing")
 
 	db := testdb.OpenWithEffects(t, testdb.Default())
 	db.SetDuration(t, "Heartbeat", 100*time.Millisecond)

@@ -3,8 +3,6 @@
 package retries_test
 
 import (
-	"fmt"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,9 +12,4 @@ import (
 
 func TestMain(m *testing.M) { leaks.Verify(m, leaks.OfBrokerClients()...) }
 
-var (
-	quickly = inbox.WithBackoff(time.Millisecond, 5*time.Millisecond)
-	topics  atomic.Int64
-)
-
-func newTopic() string { return fmt.Sprintf("retries-%d-%d", time.Now().UnixNano(), topics.Add(1)) }
+var quickly = inbox.WithBackoff(time.Millisecond, 5*time.Millisecond)

@@ -7,14 +7,13 @@ import (
 	"testing"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill"
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -24,12 +23,12 @@ import (
 
 // setup is a service's way from a preset to its handler.
 type setup struct {
-	mode          string // "Middleware", "AddHandler" or "Subscriber"
-	prefetch      bool   // the preset has WithPrefetch(16)
-	keyed         bool   // the preset has the customer as its ordering key
-	twoPartitions bool   // Kafka's topic has a second partition
-	inbox         []inbox.Option
-	handler       []inbox.SubscriberOption
+	mode       string // "Middleware", "AddHandler" or "Subscriber"
+	prefetch   bool   // the preset has WithPrefetch(16)
+	keyed      bool   // the preset has the customer as its ordering key
+	partitions int32  // of Kafka's topic; one by default
+	inbox      []inbox.Option
+	handler    []inbox.SubscriberOption
 }
 
 func forEachBroker(t *testing.T, name string, test func(t *testing.T, server string)) {
@@ -45,52 +44,29 @@ func forEachBroker(t *testing.T, name string, test func(t *testing.T, server str
 	}
 }
 
-func onlyIf[Option any](isWanted bool, opt Option) []Option {
-	if !isWanted {
-		return nil
-	}
-
-	return []Option{opt}
-}
-
 func (s setup) connect(t *testing.T, server, topic string) (sub message.Subscriber, pub message.Publisher) {
 	t.Helper()
 
-	var subErr, pubErr error
-
-	switch addr := servers.Addr(t, server); server {
-	case "rabbitmq":
-		opts := append(onlyIf(s.prefetch, amqp.WithPrefetch(16)), onlyIf(s.keyed, amqp.WithOrderingKey(customerOf))...)
-		sub, subErr = amqp.NewDurableSubscriber(addr, topic, opts...)
-		pub, pubErr = amqp.NewDurablePublisher(addr)
-	case "kafka": // the customer is the record's key
-		s.createTopic(t, addr, topic)
-
-		inTurns := kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewRoundRobinPartitioner })
-		sub, subErr = kafka.NewDurableSubscriber(addr, topic, onlyIf(s.prefetch, kafka.WithPrefetch(16))...)
-		pub, pubErr = kafka.NewDurablePublisher(addr, inTurns)
-	default:
-		opts := append(onlyIf(s.prefetch, nats.WithPrefetch(16)), onlyIf(s.keyed, nats.WithOrderingKey(customerOf))...)
-		sub, subErr = nats.NewDurableSubscriber(addr, topic, append(opts, patientNATS)...)
-		pub, pubErr = nats.NewDurablePublisher(addr, patientNATS)
+	preset := clients.PresetOf(t, server)
+	if s.keyed {
+		preset = keyedPreset(t, server)
 	}
 
-	running.CloseLater(t, pub, errors.Join(subErr, pubErr))
-
-	return sub, pub
-}
-
-func (s setup) createTopic(t *testing.T, addr, topic string) {
-	t.Helper()
-
-	detail := &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}
-	if s.twoPartitions {
-		detail.NumPartitions = 2
+	if s.prefetch {
+		preset.Prefetch = 16
 	}
 
-	admin, err := sarama.NewClusterAdmin([]string{addr}, sarama.NewConfig())
-	require.OK(t, err)
-	require.OK(t, errors.Join(admin.CreateTopic(topic, detail, false), admin.Close()))
+	if server != "kafka" {
+		return preset.Subscriber(t, topic), preset.Publisher(t)
+	}
+
+	clients.CreateKafkaTopic(t, topic, max(s.partitions, 1))
+
+	inTurns := kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewRoundRobinPartitioner })
+	pub, err := kafka.NewDurablePublisher(preset.URL, inTurns)
+	running.CloseLater(t, pub, err)
+
+	return preset.Subscriber(t, topic), pub
 }
 
 // work publishes events, whose customer is the first letter of their id if the setup is keyed, and waits until they are
@@ -98,7 +74,7 @@ func (s setup) createTopic(t *testing.T, addr, topic string) {
 func (s setup) work(t *testing.T, server string, ids []string, around message.HandlerMiddleware) {
 	t.Helper()
 
-	topic := newTopic()
+	topic := clients.NewName()
 	preset, publisher := s.connect(t, server, topic)
 
 	sub, err := message.MessageTransformSubscriberDecorator(func(*message.Message) {})(preset)
@@ -268,7 +244,7 @@ func TestByDefaultKafkasPartitionsRunAtOnce(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 
-			setup{mode: mode, twoPartitions: true}.work(t, "kafka", []string{"a1", "b1"}, meetInPairs())
+			setup{mode: mode, partitions: 2}.work(t, "kafka", []string{"a1", "b1"}, meetInPairs())
 		})
 	}
 }
@@ -295,15 +271,14 @@ func TestWatermillsQosAsksForNoConcurrency(t *testing.T) {
 		return
 	}
 
-	topic := newTopic()
+	topic := clients.NewName()
 	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 	config.Consume.Qos.PrefetchCount = 10
 
 	sub, err := amqp.NewSubscriber(config, nil)
 	require.OK(t, err)
 
-	publisher, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	running.CloseLater(t, publisher, err)
+	publisher := clients.AMQPPublisher(t, config)
 
 	db := testdb.OpenWithEffects(t, testdb.Default())
 	service := fixture.New(t, db)
@@ -315,9 +290,7 @@ func TestWatermillsQosAsksForNoConcurrency(t *testing.T) {
 	stop := running.Run(t, router)
 
 	ids := running.Numbered("e%d", 30)
-	for _, id := range ids {
-		require.OK(t, publisher.Publish(topic, message.NewMessage(id, nil)))
-	}
+	clients.Publish(t, publisher, topic, ids...)
 
 	require.Eventually(t, "all effects", func() bool { return len(db.Effects(t)) == len(ids) })
 	stop()
