@@ -11,6 +11,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 // Google Pub/Sub and Amazon SQS do not run on a test's machine. These tests unmarshal what their servers deliver with
@@ -24,9 +26,7 @@ func TestGooglePubSubMessagesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *t
 
 		msg, err := googlecloud.DefaultMarshalerUnmarshaler{}.Unmarshal(
 			&pubsub.Message{ID: id, Data: []byte(body), Attributes: attributes})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return msg
 	}
@@ -57,9 +57,7 @@ func TestSQSMessagesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T)
 		}
 
 		msg, err := sqs.DefaultMarshalerUnmarshaler{}.Unmarshal(&received)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return msg
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // onEveryLog runs a scenario on the brokers that keep messages, so that a second group can read everything from the
@@ -80,18 +79,8 @@ func TestCoordinatesOfKafkaAreThereForMessagesOfWatermill(t *testing.T) {
 	on := openKafka(t)
 	s := newRecordingConsumer(t, kafka.Coordinates)
 
-	pub, err := on.publisher(s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, pub)
-
 	same := watermill.NewUUID()
-	for _, body := range []string{"a", "b"} {
-		if err := pub.Publish(on.name, message.NewMessage(same, message.Payload(body))); err != nil {
-			t.Fatal(err)
-		}
-	}
+	on.publish(t, message.NewMessage(same, message.Payload("a")), message.NewMessage(same, message.Payload("b")))
 
 	s.start(t, on, "billing"+on.name, deliverTwice())
 	s.await(t, 2, 2)
@@ -104,18 +93,13 @@ func TestForeignRecordOfKafkaKeepsBinaryHeadersAndMayHaveNoValue(t *testing.T) {
 	on := openKafka(t)
 	s := newRecordingConsumer(t, on.eventID)
 
-	addr, err := servers.FromEnv("kafka")
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	headers := []sarama.RecordHeader{
 		{Key: []byte("\x00\xff"), Value: []byte{0, 0xff}},
 		{Key: []byte("twice"), Value: []byte("1")},
 		{Key: []byte("twice"), Value: []byte("2")},
 		{Key: []byte("nil")},
 	}
-	produceKafka(t, addr, on.name, &sarama.ProducerMessage{Key: sarama.StringEncoder("deleted"), Headers: headers})
+	produceKafka(t, on.name, &sarama.ProducerMessage{Key: sarama.StringEncoder("deleted"), Headers: headers})
 	s.start(t, on, "billing"+on.name)
 
 	got := receive(t, "a tombstone", s.seen)

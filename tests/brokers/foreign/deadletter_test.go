@@ -10,6 +10,9 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 var errRejected = errors.New("rejected on purpose")
@@ -46,7 +49,7 @@ func openDying(t *testing.T) (dying, dead *topic) {
 
 	dead = openRabbitMQ(t)
 
-	config := wmamqp.NewDurableQueueConfig(rabbitMQURL(t))
+	config := clients.DurableQueue(t)
 	config.Consume.NoRequeueOnNack = true
 	config.Queue.Arguments = amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.name}
 
@@ -80,9 +83,7 @@ func TestForeignDeadLetterOfRabbitMQIsTheSameEventAndIsHandled(t *testing.T) {
 
 	for range 2 {
 		got := receive(t, "a dead letter", undertaker.seen)
-		if want := map[string]string{"a": "m-1", "b": "m-2"}[string(got.msg.Payload)]; got.event.ID != want {
-			t.Errorf("event id %q, want %q", got.event.ID, want)
-		}
+		require.Equal(t, "the event id", got.event.ID, map[string]string{"a": "m-1", "b": "m-2"}[string(got.msg.Payload)])
 
 		requireDeath(t, got.msg, dying.name, "rejected")
 
@@ -103,18 +104,10 @@ func TestForeignDeadLetterOfAMessageOfWatermillKeepsItsUUID(t *testing.T) {
 	s := newRecordingConsumer(t, nil)
 	s.fail = func(*message.Message) error { return errRejected }
 
-	pub, err := dying.publisher(s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, pub)
-
 	own := message.NewMessage(watermill.NewUUID(), message.Payload("a"))
 	own.Metadata.Set("tenant", "acme")
 
-	if err := pub.Publish(dying.name, own); err != nil {
-		t.Fatal(err)
-	}
+	dying.publish(t, own)
 
 	s.start(t, dying, "billing")
 
@@ -147,15 +140,7 @@ func TestForeignDeadLetterThatIsPublishedAgainMayDieAgain(t *testing.T) {
 
 	first := receive(t, "a dead letter", undertaker.seen).msg
 
-	pub, err := dying.publisher(s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, pub)
-
-	if err := pub.Publish(dying.name, first); err != nil {
-		t.Fatal(err)
-	}
+	dying.publish(t, first)
 
 	undertaker.await(t, 1, 1) // it is still the same event
 }
@@ -164,7 +149,7 @@ func TestForeignDeadLetterThatIsPublishedAgainMayDieAgain(t *testing.T) {
 func TestForeignMessageThatAQuorumQueueDeliversAgainIsHandled(t *testing.T) {
 	t.Parallel()
 
-	config := wmamqp.NewDurableQueueConfig(rabbitMQURL(t))
+	config := clients.DurableQueue(t)
 	config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum"}
 
 	on := rabbitMQTopic(t, config)

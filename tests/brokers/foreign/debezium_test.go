@@ -7,7 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 // Debezium's outbox event router sends the event's id in the header "id" and the aggregate's id as key. After a restart,
@@ -15,13 +15,8 @@ import (
 func TestKafkaEventThatDebeziumPublishesAgainHasOneEffect(t *testing.T) {
 	t.Parallel()
 
-	addr, err := servers.FromEnv("kafka")
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	on := openKafka(t)
-	producer := newKafkaProducer(t, addr, func(*sarama.Config) {})
+	producer := newKafkaProducer(t, func(*sarama.Config) {})
 
 	placed, paid, other := watermill.NewUUID(), watermill.NewUUID(), watermill.NewUUID()
 
@@ -36,9 +31,7 @@ func TestKafkaEventThatDebeziumPublishesAgainHasOneEffect(t *testing.T) {
 			Topic: on.name, Key: sarama.StringEncoder(event.order), Value: sarama.StringEncoder(event.payload),
 			Headers: []sarama.RecordHeader{{Key: []byte("id"), Value: []byte(event.id)}},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 	}
 
 	s := newRecordingConsumer(t, kafka.DebeziumEventID)

@@ -10,6 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -18,12 +20,9 @@ import (
 func openKafka(t *testing.T) *topic {
 	t.Helper()
 
-	addr, err := servers.FromEnv("kafka")
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := servers.Addr(t, "kafka")
 
-	name := newName()
+	name := clients.NewName()
 	on := &topic{
 		name:    name,
 		eventID: kafka.EventID,
@@ -40,7 +39,7 @@ func openKafka(t *testing.T) *topic {
 				}
 			}
 
-			produceKafka(t, addr, name, records...)
+			produceKafka(t, name, records...)
 		},
 		publisher: func(log watermill.LoggerAdapter) (message.Publisher, error) {
 			return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{addr}}, log)
@@ -54,14 +53,10 @@ func openKafka(t *testing.T) *topic {
 	}
 
 	sub, err := newKafkaSubscriber(addr, "", running.Log(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
 	defer mustClose(t, sub)
 
-	if err := sub.SubscribeInitialize(name); err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, sub.SubscribeInitialize(name))
 
 	return on
 }
@@ -90,23 +85,22 @@ func kafkaConfig(addr, group string) wmkafka.SubscriberConfig {
 }
 
 // produceKafka sends records to the partitions in turn.
-func produceKafka(t *testing.T, addr, topic string, records ...*sarama.ProducerMessage) {
+func produceKafka(t *testing.T, topic string, records ...*sarama.ProducerMessage) {
 	t.Helper()
 
-	producer := newKafkaProducer(t, addr, func(c *sarama.Config) {
+	producer := newKafkaProducer(t, func(c *sarama.Config) {
 		c.Producer.Partitioner = sarama.NewRoundRobinPartitioner
 	})
 
 	for _, record := range records {
 		record.Topic = topic
-		if _, _, err := producer.SendMessage(record); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := producer.SendMessage(record)
+		require.OK(t, err)
 	}
 }
 
 // newKafkaProducer returns a producer that the end of the test closes. By default it chooses partitions by key.
-func newKafkaProducer(t *testing.T, addr string, configure func(*sarama.Config)) sarama.SyncProducer {
+func newKafkaProducer(t *testing.T, configure func(*sarama.Config)) sarama.SyncProducer {
 	t.Helper()
 
 	config := sarama.NewConfig()
@@ -114,12 +108,8 @@ func newKafkaProducer(t *testing.T, addr string, configure func(*sarama.Config))
 	config.Producer.Return.Successes = true
 	configure(config)
 
-	producer, err := sarama.NewSyncProducer([]string{addr}, config)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() { mustClose(t, producer) })
+	producer, err := sarama.NewSyncProducer([]string{servers.Addr(t, "kafka")}, config)
+	running.CloseLater(t, producer, err)
 
 	return producer
 }

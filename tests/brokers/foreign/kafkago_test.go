@@ -25,9 +25,8 @@ func TestKafkaGoBehindThePublisherAnnouncesEachCommitOnce(t *testing.T) {
 	addr, name, ids := servers.Addr(t, "kafka"), "workflows-"+watermill.NewULID(), running.Numbered("order-%d", 5)
 
 	sub, err := newKafkaSubscriber(addr, name, watermill.NopLogger{})
-	require.OK(t, err)
+	running.CloseLater(t, sub, err)
 	require.OK(t, sub.SubscribeInitialize(name))
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
 
 	transport := new(kafkago.Transport)
 	writer := &kafkago.Writer{
@@ -42,8 +41,7 @@ func TestKafkaGoBehindThePublisherAnnouncesEachCommitOnce(t *testing.T) {
 
 	s, orders := fixture.NewShop(t, db), running.NewBroker()
 
-	workflows, err := s.Inbox.Publisher("workflows", writerPublisher{writer})
-	require.OK(t, err)
+	workflows := fixture.NewPublisher(t, s.Inbox, "workflows", writerPublisher{writer})
 
 	announcements, err := sub.Subscribe(t.Context(), name)
 	require.OK(t, err)

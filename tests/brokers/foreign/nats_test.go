@@ -11,6 +11,8 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
 )
@@ -66,19 +68,13 @@ func openJetStream(t *testing.T) *topic {
 func natsTopic(t *testing.T) (on *topic, url string) {
 	t.Helper()
 
-	url, err := servers.FromEnv("nats")
-	if err != nil {
-		t.Fatal(err)
-	}
+	url = servers.Addr(t, "nats")
 
-	name := newName()
+	name := clients.NewName()
 
-	withJetStream(t, func(js natsgo.JetStreamContext) {
-		stream := &natsgo.StreamConfig{Name: name, Subjects: []string{name}, Duplicates: duplicateWindow}
-		if _, err := js.AddStream(stream); err != nil {
-			t.Fatal(err)
-		}
-	})
+	_, js := clients.NATS(t, url)
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: name, Subjects: []string{name}, Duplicates: duplicateWindow})
+	require.OK(t, err)
 
 	return &topic{
 		name:    name,
@@ -104,41 +100,16 @@ func natsTopic(t *testing.T) (on *topic, url string) {
 	}, url
 }
 
-func withJetStream(t *testing.T, do func(js natsgo.JetStreamContext)) {
-	t.Helper()
-
-	url, err := servers.FromEnv("nats")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	conn, err := natsgo.Connect(url, watermillnats.Patiently...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-
-	js, err := conn.JetStream()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	do(js)
-}
-
 // publishNATS publishes a message. If the server drops it as a duplicate, publishNATS tries again until the duplicate
 // window is over.
 func publishNATS(t *testing.T, msg *natsgo.Msg) {
 	t.Helper()
 
-	withJetStream(t, func(js natsgo.JetStreamContext) {
-		await(t, "the server to take a message", func() bool {
-			ack, err := js.PublishMsg(msg)
-			if err != nil {
-				t.Fatal(err)
-			}
+	_, js := clients.NATS(t, servers.Addr(t, "nats"))
+	await(t, "the server to take a message", func() bool {
+		ack, err := js.PublishMsg(msg)
+		require.OK(t, err)
 
-			return !ack.Duplicate
-		})
+		return !ack.Duplicate
 	})
 }

@@ -10,25 +10,15 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
-
-func rabbitMQURL(t *testing.T) string {
-	t.Helper()
-
-	url, err := servers.FromEnv("rabbitmq")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return url
-}
 
 func openRabbitMQ(t *testing.T) *topic {
 	t.Helper()
 
-	return rabbitMQTopic(t, wmamqp.NewDurableQueueConfig(rabbitMQURL(t)))
+	return rabbitMQTopic(t, clients.DurableQueue(t))
 }
 
 // rabbitMQTopic declares the queue of a new topic, as configured.
@@ -36,9 +26,8 @@ func rabbitMQTopic(t *testing.T, config wmamqp.Config) *topic {
 	t.Helper()
 
 	config.Marshaler = amqp.Marshaler{}
-	config.Publish.ConfirmDelivery = true
 
-	name := newName()
+	name := clients.NewName()
 	on := &topic{
 		name: name,
 		send: func(t *testing.T, messages ...foreign) {
@@ -65,53 +54,19 @@ func rabbitMQTopic(t *testing.T, config wmamqp.Config) *topic {
 		odd:       message.Metadata{"odd \x00\xff:\r\n": "\x00\xff\r\n", "empty": "", "": "no name"},
 	}
 
-	sub, err := wmamqp.NewSubscriber(config, running.Log(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, sub)
-
-	if err := sub.SubscribeInitialize(name); err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, clients.AMQPSubscriber(t, config).SubscribeInitialize(name))
 
 	return on
-}
-
-// withChannel calls do with a channel on a new connection.
-func withChannel(t *testing.T, do func(ch *amqp091.Channel)) {
-	t.Helper()
-
-	conn, err := amqp091.Dial(rabbitMQURL(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, conn)
-
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	do(ch)
 }
 
 // publishAMQP publishes a message to a queue, and waits for the broker's confirmation.
 func publishAMQP(t *testing.T, queue string, p amqp091.Publishing) {
 	t.Helper()
 
-	withChannel(t, func(ch *amqp091.Channel) {
-		if err := ch.Confirm(false); err != nil {
-			t.Fatal(err)
-		}
+	_, ch := clients.AMQP(t, servers.Addr(t, "rabbitmq"))
+	require.OK(t, ch.Confirm(false))
 
-		confirmation, err := ch.PublishWithDeferredConfirmWithContext(context.Background(), "", queue, true, false, p)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if !confirmation.Wait() {
-			t.Fatal("not confirmed")
-		}
-	})
+	confirmation, err := ch.PublishWithDeferredConfirmWithContext(context.Background(), "", queue, true, false, p)
+	require.OK(t, err)
+	require.Equal(t, "confirmed", confirmation.Wait(), true)
 }

@@ -10,6 +10,10 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // Report: watermill-amqp 23.
@@ -102,19 +106,9 @@ func TestForeignMessageThatNamesMoreQueuesCanBePassedOn(t *testing.T) {
 	s.start(t, second, "billing")
 
 	got := receive(t, "a copy", s.seen).msg
-	if cc := got.Metadata.Get(amqp.MetadataCC); cc != `["`+second.name+`"]` {
-		t.Errorf("CC %q", cc)
-	}
+	require.Equal(t, "CC", got.Metadata.Get(amqp.MetadataCC), `["`+second.name+`"]`)
 
-	pub, err := third.publisher(s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, pub)
-
-	if err := pub.Publish(third.name, got); err != nil {
-		t.Fatal(err)
-	}
+	third.publish(t, got)
 
 	next := newRecordingConsumer(t, nil)
 	next.start(t, third, "billing")
@@ -131,13 +125,11 @@ func TestForeignQueueThatIsDeletedYieldsNoEmptyMessages(t *testing.T) {
 	on := openRabbitMQ(t)
 
 	entered := make(chan string, 100)
-	watch := func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			entered <- string(msg.Payload)
+	watch := running.Before(func(msg *message.Message) error {
+		entered <- string(msg.Payload)
 
-			return h(msg)
-		}
-	}
+		return nil
+	})
 
 	s := newRecordingConsumer(t, nil)
 	s.start(t, on, "billing", watch)
@@ -145,30 +137,23 @@ func TestForeignQueueThatIsDeletedYieldsNoEmptyMessages(t *testing.T) {
 	on.send(t, foreign{body: "a", id: "m-1"})
 	s.await(t, 1, 0)
 
-	consumers := func() (n int) {
-		withChannel(t, func(ch *amqp091.Channel) {
-			if queue, err := ch.QueueDeclarePassive(on.name, true, false, false, false, nil); err == nil {
-				n = queue.Consumers
-			}
-		})
+	conn, admin := clients.AMQP(t, servers.Addr(t, "rabbitmq"))
+	_, err := admin.QueueDelete(on.name, false, false, false)
+	require.OK(t, err)
 
-		return n
-	}
+	await(t, "the subscriber to come back", func() bool {
+		probe, err := conn.Channel() // a missing queue closes the channel
+		require.OK(t, err)
 
-	withChannel(t, func(ch *amqp091.Channel) {
-		if _, err := ch.QueueDelete(on.name, false, false, false); err != nil {
-			t.Fatal(err)
-		}
+		queue, err := probe.QueueDeclarePassive(on.name, true, false, false, false, nil)
+
+		return err == nil && queue.Consumers == 1
 	})
-
-	await(t, "the subscriber to come back", func() bool { return consumers() == 1 })
 	on.send(t, foreign{body: "b", id: "m-2"})
 	s.await(t, 2, 0)
 	s.db.RequireOnce(t, "a", "b")
 
 	for _, want := range []string{"a", "b"} {
-		if got := receive(t, "a message", entered); got != want {
-			t.Fatalf("message %q, want %q", got, want)
-		}
+		require.Equal(t, "the message", receive(t, "a message", entered), want)
 	}
 }

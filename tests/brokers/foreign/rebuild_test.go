@@ -4,9 +4,7 @@ package foreign_test
 
 import (
 	"errors"
-	"slices"
 	"strconv"
-	"sync"
 	"testing"
 	"time"
 
@@ -79,17 +77,7 @@ func TestAReplayKeepsItsOrder(t *testing.T) {
 
 			v.send(versions...)
 
-			var (
-				mu      sync.Mutex
-				applied []string
-			)
-
-			appliedSoFar := func() []string {
-				mu.Lock()
-				defer mu.Unlock()
-
-				return slices.Clone(applied)
-			}
+			var applied running.List[string]
 
 			sub, err := v.subscriber("view-2")
 			running.CloseLater(t, sub, err)
@@ -106,17 +94,14 @@ func TestAReplayKeepsItsOrder(t *testing.T) {
 					}
 				}
 
-				mu.Lock()
-				defer mu.Unlock()
-
-				applied = append(applied, string(msg.Payload))
+				applied.Add(string(msg.Payload))
 
 				return nil
 			})
 			running.Run(t, router)
 
-			await(t, "the replay", func() bool { return len(appliedSoFar()) == len(versions) })
-			require.Equal(t, "the last version is applied last", appliedSoFar()[1], "1")
+			await(t, "the replay", func() bool { return len(applied.All()) == len(versions) })
+			require.Equal(t, "the last version is applied last", applied.All()[1], "1")
 		})
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -21,16 +24,11 @@ type redisStream struct {
 func openRedis(t *testing.T) redisStream {
 	t.Helper()
 
-	addr, err := servers.FromEnv("redis")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	client := redis.NewClient(&redis.Options{Addr: addr})
+	client := redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")})
 	t.Cleanup(func() { mustClose(t, client) })
 
 	return redisStream{client: client, topic: &topic{
-		name: newName(),
+		name: clients.NewName(),
 		publisher: func(log watermill.LoggerAdapter) (message.Publisher, error) {
 			return redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(client.Options())}, log)
 		},
@@ -48,9 +46,7 @@ func openRedis(t *testing.T) redisStream {
 func (r redisStream) add(t *testing.T, fields ...string) {
 	t.Helper()
 
-	if err := r.client.XAdd(t.Context(), &redis.XAddArgs{Stream: r.name, Values: fields}).Err(); err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, r.client.XAdd(t.Context(), &redis.XAddArgs{Stream: r.name, Values: fields}).Err())
 }
 
 func TestRedisEntriesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T) {
@@ -73,9 +69,7 @@ func TestRedisEntriesOfOtherProducersAreEventsWithTheIdsOfTheServer(t *testing.T
 		t.Errorf("the event's id is %q, and the entries are %v, %v", got.event.ID, first, err)
 	}
 
-	if got.msg.Metadata.Get("tenant") != "acme" {
-		t.Errorf("metadata %q", got.msg.Metadata)
-	}
+	require.Equal(t, "the tenant", got.msg.Metadata.Get("tenant"), "acme")
 }
 
 func TestRedisMessagesOfWatermillKeepTheirUUID(t *testing.T) {
@@ -84,18 +78,10 @@ func TestRedisMessagesOfWatermillKeepTheirUUID(t *testing.T) {
 	on := openRedis(t)
 	s := newRecordingConsumer(t, nil)
 
-	pub, err := on.publisher(s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mustClose(t, pub)
-
 	msg := message.NewMessage(watermill.NewUUID(), message.Payload("a"))
 	msg.Metadata.Set("tenant", "acme")
 
-	if err := pub.Publish(on.name, msg, msg); err != nil {
-		t.Fatal(err)
-	}
+	on.publish(t, msg, msg)
 
 	s.start(t, on.topic, "billing")
 	s.await(t, 1, 1)
@@ -137,13 +123,11 @@ func TestRedisMessageThatAnotherConsumerClaimsMeanwhileHasOneEffect(t *testing.T
 	s.start(t, on.topic, "billing")
 	receive(t, "the first delivery", working)
 
-	s.start(t, on.topic, "billing", func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			claimed <- struct{}{}
+	s.start(t, on.topic, "billing", running.Before(func(*message.Message) error {
+		claimed <- struct{}{}
 
-			return h(msg)
-		}
-	})
+		return nil
+	}))
 
 	await(t, "the end of both", func() bool { return s.processed.Load() > 0 && s.duplicates.Load() > 0 })
 	s.db.RequireOnce(t, "a")

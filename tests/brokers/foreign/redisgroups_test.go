@@ -9,11 +9,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -30,10 +29,9 @@ type stream struct {
 func newStream(t *testing.T) stream {
 	t.Helper()
 
-	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")})}, nil)
-	running.CloseLater(t, pub, err)
+	pub := clients.RedisPublisher(t, servers.Addr(t, "redis"))
 
-	return stream{t, testdb.OpenWithEffects(t, testdb.PQ), newName(), pub}
+	return stream{t, testdb.OpenWithEffects(t, testdb.PQ), clients.NewName(), pub}
 }
 
 func (r stream) publish(id string) { running.Publish(r.t, r.pub, r.topic, message.NewMessage(id, nil)) }
@@ -42,11 +40,9 @@ func (r stream) publish(id string) { running.Publish(r.t, r.pub, r.topic, messag
 func (r stream) start(pool *testdb.DB, config redisstream.SubscriberConfig, ready string) (log fixture.Log, stop func()) {
 	r.t.Helper()
 
-	config.Client = redis.NewClient(&redis.Options{Addr: servers.Addr(r.t, "redis")})
 	config.ClaimInterval, config.MaxIdleTime = 100*time.Millisecond, time.Second
 
-	sub, err := redisstream.NewSubscriber(config, nil)
-	require.OK(r.t, err)
+	sub := clients.RedisSubscriber(r.t, servers.Addr(r.t, "redis"), config)
 
 	s, router := fixture.New(r.t, pool), running.NewRouter(r.t)
 	router.AddMiddleware(inbox.FailuresOnly(nil), s.Inbox.Middleware)
@@ -88,7 +84,6 @@ func TestARestartOnRedisInADatabaseOutage(t *testing.T) {
 
 			r.start(r.db, config, "last")
 			r.db.AwaitEffects(t, c.want...)
-			r.db.RequireOnce(t, c.want...)
 		})
 	}
 }

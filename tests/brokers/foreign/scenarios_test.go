@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 // RabbitMQ's messages have a message-id. Those of Kafka and NATS have no id, so their coordinates identify them.
@@ -55,9 +56,7 @@ func TestForeignMessageThatIsPublishedAgainIsOneEvent(t *testing.T) {
 
 		for range 2 {
 			got := receive(t, "an event", s.seen)
-			if want := map[string]string{"a": one.id, "b": two.id}[string(got.msg.Payload)]; got.event.ID != want {
-				t.Errorf("event id %q, want %q", got.event.ID, want)
-			}
+			require.Equal(t, "the event id", got.event.ID, map[string]string{"a": one.id, "b": two.id}[string(got.msg.Payload)])
 		}
 	})
 }
@@ -105,9 +104,7 @@ func TestForeignCloudEventIsFoundInTheSpellingOfItsBinding(t *testing.T) {
 					want.Source = "/branch"
 				}
 
-				if got.event != want {
-					t.Errorf("got %+v, want %+v", got.event, want)
-				}
+				require.Equal(t, "the event", got.event, want)
 			}
 		}
 	})
@@ -123,25 +120,19 @@ func TestForeignMessageWithoutIdIsAnErrorThatHoldsUpNothing(t *testing.T) {
 		defer mustClose(t, poison)
 
 		refused, err := poison.Subscribe(t.Context(), "poison")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		withoutID := func(err error) bool { return errors.Is(err, inbox.ErrNoEventID) }
 
 		aside, err := middleware.PoisonQueueWithFilter(poison, "poison", withoutID)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		on.send(t, foreign{body: "1"}, foreign{body: "2"}, foreign{body: "a", headers: map[string]string{"event_id": "a"}})
 		stop := s.start(t, on, "billing", aside)
 
 		for range 2 {
 			msg := receive(t, "a refused message", refused)
-			if msg.UUID != "" {
-				t.Errorf("UUID %q was made up", msg.UUID)
-			}
+			require.Equal(t, "its UUID, which nothing may make up", msg.UUID, "")
 
 			msg.Ack()
 		}
@@ -157,12 +148,6 @@ func TestForeignUnmarshalersLeaveMessagesOfWatermillUnchanged(t *testing.T) {
 	onEveryBroker(t, func(t *testing.T, on *topic) {
 		s := newRecordingConsumer(t, on.eventID)
 
-		pub, err := on.publisher(s.log)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer mustClose(t, pub)
-
 		one := message.NewMessage(watermill.NewUUID(), message.Payload("\x00\xff payload"))
 		for key, value := range on.odd {
 			one.Metadata.Set(key, value)
@@ -170,9 +155,7 @@ func TestForeignUnmarshalersLeaveMessagesOfWatermillUnchanged(t *testing.T) {
 
 		two := message.NewMessage(watermill.NewULID(), message.Payload("b"))
 
-		if err := pub.Publish(on.name, one, two, one); err != nil {
-			t.Fatal(err)
-		}
+		on.publish(t, one, two, one)
 
 		s.effect = func(msg *message.Message) string { return msg.UUID }
 

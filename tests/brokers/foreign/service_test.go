@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -61,15 +62,20 @@ func (s *recordingConsumer) start(t *testing.T, on *topic, group string, around 
 	t.Helper()
 
 	sub, err := on.subscriber(group, s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
 
 	router := message.NewDefaultRouter(s.log)
 
 	router.AddMiddleware(around...)
 	router.AddMiddleware(s.inbox.Middleware)
 	router.AddConsumerHandler("billing", on.name, sub, s.handle)
+
+	return runAndClose(t, router, sub)
+}
+
+// runAndClose runs a router until stop is called or the test ends, and then closes its subscriber.
+func runAndClose(t *testing.T, router *message.Router, sub message.Subscriber) (stop func()) {
+	t.Helper()
 
 	stopRouter := running.Run(t, router)
 	stop = sync.OnceFunc(func() {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -49,7 +49,7 @@ type view struct {
 func newView(t *testing.T, mode viewMode, isPreset bool) *view {
 	t.Helper()
 
-	return &view{t: t, db: testdb.OpenWithEffects(t, testdb.PQ), addr: servers.Addr(t, "kafka"), topic: newName(), service: newName(), mode: mode, isPreset: isPreset}
+	return &view{t: t, db: testdb.OpenWithEffects(t, testdb.PQ), addr: servers.Addr(t, "kafka"), topic: clients.NewName(), service: clients.NewName(), mode: mode, isPreset: isPreset}
 }
 
 func (v *view) send(records ...*sarama.ProducerMessage) {
@@ -58,7 +58,7 @@ func (v *view) send(records ...*sarama.ProducerMessage) {
 	require.OK(v.t, sub.SubscribeInitialize(v.topic))
 	mustClose(v.t, sub)
 
-	producer := newKafkaProducer(v.t, v.addr, func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewManualPartitioner })
+	producer := newKafkaProducer(v.t, func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewManualPartitioner })
 
 	for _, record := range records {
 		record.Topic = v.topic
@@ -123,14 +123,7 @@ func (v *view) deploy(name, group string, opts ...inbox.Option) deployment {
 	router.AddPlugin(s.Inbox.Plugin)
 	require.OK(t, v.add(s.Inbox, router, name, sub, apply))
 
-	stopRouter := running.Run(t, router)
-	stop := sync.OnceFunc(func() {
-		stopRouter()
-		mustClose(t, sub)
-	})
-	t.Cleanup(stop)
-
-	return deployment{s, stop}
+	return deployment{s, runAndClose(t, router, sub)}
 }
 
 // add keeps the order by the record's key, as docs/order.md says.

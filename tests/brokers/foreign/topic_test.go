@@ -1,9 +1,7 @@
 package foreign_test
 
 import (
-	"fmt"
 	"io"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // foreign is a message of a producer that does not use Watermill.
@@ -37,6 +36,15 @@ type topic struct {
 	odd message.Metadata
 }
 
+// publish publishes messages with Watermill's publisher.
+func (on *topic) publish(t *testing.T, messages ...*message.Message) {
+	t.Helper()
+
+	pub, err := on.publisher(running.Log(t))
+	running.CloseLater(t, pub, err)
+	require.OK(t, pub.Publish(on.name, messages...))
+}
+
 var brokers = []struct {
 	name string
 	open func(t *testing.T) *topic
@@ -58,10 +66,6 @@ func onEveryBroker(t *testing.T, scenario func(t *testing.T, on *topic)) {
 		})
 	}
 }
-
-var serial atomic.Int64
-
-func newName() string { return fmt.Sprintf("orders_%x_%d", time.Now().UnixNano(), serial.Add(1)) }
 
 func mustClose(t *testing.T, c io.Closer) {
 	t.Helper()

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -16,10 +17,7 @@ import (
 func TestKafkaEventOfAnAbortedTransactionDoesNotReplaceTheCommittedOne(t *testing.T) {
 	t.Parallel()
 
-	addr, err := servers.FromEnv("kafka")
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := servers.Addr(t, "kafka")
 
 	prefetching := func(opts ...kafka.SubscriberOption) func(string, watermill.LoggerAdapter) (message.Subscriber, error) {
 		return func(group string, log watermill.LoggerAdapter) (message.Subscriber, error) {
@@ -44,7 +42,7 @@ func TestKafkaEventOfAnAbortedTransactionDoesNotReplaceTheCommittedOne(t *testin
 			on := openKafka(t)
 			on.subscriber = test.subscriber
 
-			producer := newKafkaProducer(t, addr, func(c *sarama.Config) {
+			producer := newKafkaProducer(t, func(c *sarama.Config) {
 				c.Producer.Transaction.ID = on.name
 				c.Producer.Idempotent = true
 				c.Producer.RequiredAcks = sarama.WaitForAll
@@ -54,21 +52,15 @@ func TestKafkaEventOfAnAbortedTransactionDoesNotReplaceTheCommittedOne(t *testin
 			charge := func(amount string, end func() error) {
 				t.Helper()
 
-				if err := producer.BeginTxn(); err != nil {
-					t.Fatal(err)
-				}
+				require.OK(t, producer.BeginTxn())
 
 				_, _, err := producer.SendMessage(&sarama.ProducerMessage{
 					Topic: on.name, Key: sarama.StringEncoder("order-7"), Value: sarama.StringEncoder(amount),
 					Headers: []sarama.RecordHeader{{Key: []byte("event_id"), Value: []byte("1")}},
 				})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.OK(t, err)
 
-				if err := end(); err != nil {
-					t.Fatal(err)
-				}
+				require.OK(t, end())
 			}
 
 			charge("10", producer.AbortTxn)
