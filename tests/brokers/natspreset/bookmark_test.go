@@ -33,8 +33,7 @@ func (s *scene) bookmark() *natsgo.ConsumerInfo {
 func TestABookmarkKeepsThePositionOnDiskForAWeek(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.startTakeover()
 
 	config := s.bookmark().Config
@@ -45,8 +44,7 @@ func TestABookmarkKeepsThePositionOnDiskForAWeek(t *testing.T) {
 func TestABookmarkKeepsTheFirstUnhandledMessageOfAnInterestStream(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{Retention: natsgo.InterestPolicy})
+	s := withStream(t, natsgo.StreamConfig{Retention: natsgo.InterestPolicy})
 
 	v := s.startTakeover()
 	s.publish("handled", "unhandled")

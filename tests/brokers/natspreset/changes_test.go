@@ -10,6 +10,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -21,8 +22,7 @@ func TestADeletedConsumerResumesAtItsFirstUnackedMessage(t *testing.T) {
 		t.Run(retention.String(), func(t *testing.T) {
 			t.Parallel()
 
-			s := newScene(t)
-			s.addStream(natsgo.StreamConfig{Retention: retention})
+			s := withStream(t, natsgo.StreamConfig{Retention: retention})
 
 			v := s.start()
 			s.publish(running.Numbered("done-%d", 20)...)
@@ -37,7 +37,7 @@ func TestADeletedConsumerResumesAtItsFirstUnackedMessage(t *testing.T) {
 			v.handle("unacked", "new")
 			unacked.Ack()
 			v.awaitLog(watermill.ErrorLogLevel, "was deleted")
-			v.awaitReady()
+			clients.AwaitReady(t, v)
 		})
 	}
 }
@@ -45,15 +45,13 @@ func TestADeletedConsumerResumesAtItsFirstUnackedMessage(t *testing.T) {
 func TestADeletedConsumerWithoutAcksKeepsItsStart(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.publish("history")
 
-	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+	s.createConsumer(natsgo.ConsumerConfig{
 		Durable: "billing", DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
 		DeliverPolicy: natsgo.DeliverNewPolicy, AckPolicy: natsgo.AckExplicitPolicy,
 	})
-	require.OK(t, err)
 
 	v := s.start()
 	require.OK(t, s.js.DeleteConsumer(s.stream, "billing"))
@@ -64,8 +62,7 @@ func TestADeletedConsumerWithoutAcksKeepsItsStart(t *testing.T) {
 func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	pub, v := s.publisher(s.url), s.start()
 	require.OK(t, pub.Publish(s.topic, message.NewMessage("before", nil)))
@@ -77,13 +74,13 @@ func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 		require.ErrorNames(t, pub.Publish(s.topic, message.NewMessage("refused", nil)), s.stream, "deleted")
 	}
 
-	v.awaitNotReady("was deleted")
+	clients.AwaitUnready(t, v, "was deleted")
 	v.awaitLog(watermill.ErrorLogLevel, "nats-stream-gone")
 
 	s.addStream(natsgo.StreamConfig{}) // fails if a preset has taken the subject
 	require.OK(t, pub.Publish(s.topic, message.NewMessage("first", nil), message.NewMessage("second", nil)))
 	v.handle("first", "second")
-	v.awaitReady()
+	clients.AwaitReady(t, v)
 
 	require.OK(t, v.Close())
 	require.OK(t, s.js.DeleteStream(s.stream))
@@ -97,31 +94,28 @@ func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 func TestAStreamThatReturnsWithItsConsumerIsReadFromThatConsumersPosition(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	v := s.start()
 	config := s.consumer(s.presetConsumer()).Config
 	require.OK(t, s.js.DeleteStream(s.stream))
-	v.awaitNotReady("was deleted")
+	clients.AwaitUnready(t, v, "was deleted")
 
 	s.addStream(natsgo.StreamConfig{})
 	s.publish("handled", "unhandled")
 
 	config.DeliverPolicy, config.OptStartSeq = natsgo.DeliverByStartSequencePolicy, 2
-	_, err := s.js.AddConsumer(s.stream, &config)
-	require.OK(t, err)
+	s.createConsumer(config)
 
 	v.handle("unhandled")
-	v.awaitReady()
+	clients.AwaitReady(t, v)
 }
 
 // The sequences of the new stream start at 1, so the old position would skip its first messages.
 func TestAStreamThatIsReplacedBetweenTwoChecksIsReadFromItsStart(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	v := s.start()
 	s.publish("old")
@@ -138,8 +132,7 @@ func TestAStreamThatIsReplacedBetweenTwoChecksIsReadFromItsStart(t *testing.T) {
 func TestAConsumerThatAnOperatorReplacesIsFollowedAndLogged(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	v := s.start()
 	require.OK(t, s.js.DeleteConsumer(s.stream, s.presetConsumer()))
@@ -185,10 +178,7 @@ func TestMessagesThatExpireWhileTheServiceIsDownAreLogged(t *testing.T) {
 			s.publish("next")
 			v.handle("next")
 
-			pub := s.publisher(s.url)
-			for _, id := range skipped {
-				require.OK(t, pub.Publish(s.topic, message.NewMessage(id, nil)))
-			}
+			clients.Publish(t, s.publisher(s.url), s.topic, skipped...)
 
 			v.handle(skipped...)
 		})
@@ -206,10 +196,9 @@ func TestAPurgedBacklogIsLogged(t *testing.T) {
 			s.addStream(natsgo.StreamConfig{Subjects: []string{s.stream + subjects}})
 			s.publish(running.Numbered("m-%d", 10)...)
 
-			_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+			s.createConsumer(natsgo.ConsumerConfig{
 				Durable: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic, AckPolicy: natsgo.AckExplicitPolicy, MaxAckPending: 1,
 			})
-			require.OK(t, err)
 
 			v := s.start(nats.WithPrefetch(1))
 			first := require.Await(t, "a message", v.messages)
@@ -291,26 +280,24 @@ func TestEditsThatCanLoseMessagesAreLogged(t *testing.T) {
 func TestAStreamThatNoLongerStoresTheTopicIsNotReady(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.addConsumer("billing", "") // NATS 2.9 refuses to remove a subject that a filter names
 
 	v := s.start()
 
 	_, err := s.js.UpdateStream(&natsgo.StreamConfig{Name: s.stream, Subjects: []string{s.stream + ".paid"}})
 	require.OK(t, err)
-	v.awaitNotReady("no longer stores the topic")
+	clients.AwaitUnready(t, v, "no longer stores the topic")
 
 	_, err = s.js.UpdateStream(&natsgo.StreamConfig{Name: s.stream, Subjects: []string{s.topic}})
 	require.OK(t, err)
-	v.awaitReady()
+	clients.AwaitReady(t, v)
 }
 
 func TestASubscriberIsNotReadyOnceItsSubscriptionHasEnded(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	v := s.newPresetSubscriber(s.url)
 	require.OK(t, v.Ready(t.Context()))

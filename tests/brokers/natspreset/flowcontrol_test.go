@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
@@ -20,19 +19,17 @@ func TestAConsumerWithFlowControlKeepsDelivering(t *testing.T) {
 
 	for name, opts := range map[string][]nats.SubscriberOption{
 		"without an ordering key": nil,
-		"with an ordering key":    {nats.WithOrderingKey(func(*message.Message) string { return "all" })},
+		"with an ordering key":    {oneKey},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s := newScene(t)
-			s.addStream(natsgo.StreamConfig{})
+			s := withStream(t, natsgo.StreamConfig{})
 
-			_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+			s.createConsumer(natsgo.ConsumerConfig{
 				Durable: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic, AckPolicy: natsgo.AckExplicitPolicy,
 				FlowControl: true, Heartbeat: time.Second,
 			})
-			require.OK(t, err)
 
 			v := s.start(opts...)
 

@@ -3,7 +3,6 @@
 package natspreset_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -24,6 +24,8 @@ func TestMain(m *testing.M) {
 	running.SetParallel(64) // the tests mostly wait for a subscription's next check
 	leaks.Verify(m)
 }
+
+var oneKey = nats.WithOrderingKey(func(*message.Message) string { return "all" })
 
 // scene is a test's stream and topic, with an operator's connection to their server.
 type scene struct {
@@ -40,15 +42,20 @@ func newScene(t *testing.T) *scene {
 	return sceneOn(t, servers.Addr(t, "nats"))
 }
 
+// withStream is newScene for a stream that exists.
+func withStream(t *testing.T, config natsgo.StreamConfig) *scene {
+	t.Helper()
+
+	s := newScene(t)
+	s.addStream(config)
+
+	return s
+}
+
 func sceneOn(t *testing.T, url string) *scene {
 	t.Helper()
 
-	conn, err := natsgo.Connect(url, natsgo.Timeout(require.Patience), natsgo.MaxReconnects(-1))
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
-
-	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
-	require.OK(t, err)
+	conn, js := clients.NATS(t, url, natsgo.MaxReconnects(-1))
 
 	stream := "ORDERS_" + watermill.NewShortUUID()
 
@@ -68,14 +75,20 @@ func (s *scene) addStream(config natsgo.StreamConfig) {
 	require.OK(s.t, err)
 }
 
+func (s *scene) createConsumer(config natsgo.ConsumerConfig) {
+	s.t.Helper()
+
+	_, err := s.js.AddConsumer(s.stream, &config)
+	require.OK(s.t, err)
+}
+
 // addConsumer creates a durable push consumer with a deliver group.
 func (s *scene) addConsumer(name, filter string) {
 	s.t.Helper()
 
-	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+	s.createConsumer(natsgo.ConsumerConfig{
 		Durable: name, DeliverGroup: name, DeliverSubject: "deliver." + s.stream, FilterSubject: filter, AckPolicy: natsgo.AckExplicitPolicy,
 	})
-	require.OK(s.t, err)
 }
 
 // presetConsumer is the name of the consumer that the preset creates.
@@ -108,8 +121,7 @@ func (s *scene) publisher(url string) *nats.Publisher {
 	s.t.Helper()
 
 	pub, err := nats.NewDurablePublisher(url)
-	require.OK(s.t, err)
-	s.t.Cleanup(func() { require.OK(s.t, pub.Close()) })
+	running.CloseLater(s.t, pub, err)
 
 	return pub
 }
@@ -152,10 +164,7 @@ func (s *scene) start(opts ...nats.SubscriberOption) *presetSubscriber {
 func (v *presetSubscriber) subscribe(topic string) *presetSubscriber {
 	v.t.Helper()
 
-	var err error
-
-	v.messages, err = v.Subscribe(context.Background(), topic)
-	require.OK(v.t, err)
+	v.messages = clients.Subscribe(v.t, v, topic)
 
 	return v
 }
@@ -163,21 +172,7 @@ func (v *presetSubscriber) subscribe(topic string) *presetSubscriber {
 // handle acks these messages, and fails the test if another message comes first.
 func (v *presetSubscriber) handle(ids ...string) {
 	v.t.Helper()
-	handle(v.t, v.messages, ids...)
-}
-
-func handle(t *testing.T, messages <-chan *message.Message, ids ...string) {
-	t.Helper()
-
-	for _, id := range ids {
-		msg := require.Await(t, "message "+id, messages)
-		if msg == nil {
-			t.Fatalf("the subscription has ended before message %s", id)
-		}
-
-		msg.Ack()
-		require.Equal(t, "the next message", msg.UUID, id)
-	}
+	clients.RequireNext(v.t, v.messages, ids...)
 }
 
 func (v *presetSubscriber) lines(level watermill.LogLevel) (lines []string) {
@@ -198,18 +193,4 @@ func (v *presetSubscriber) awaitLog(level watermill.LogLevel, text string) {
 func (v *presetSubscriber) requireNoErrors() {
 	v.t.Helper()
 	require.Equal(v.t, "logged errors", v.lines(watermill.ErrorLogLevel), nil)
-}
-
-func (v *presetSubscriber) awaitReady() {
-	v.t.Helper()
-	require.Eventually(v.t, "the subscriber is ready", func() bool { return v.Ready(v.t.Context()) == nil })
-}
-
-func (v *presetSubscriber) awaitNotReady(cause string) {
-	v.t.Helper()
-	require.Eventually(v.t, "Ready names "+cause, func() bool {
-		err := v.Ready(v.t.Context())
-
-		return err != nil && strings.Contains(err.Error(), cause)
-	})
 }

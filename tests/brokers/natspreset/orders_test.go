@@ -15,6 +15,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -126,6 +127,10 @@ func newDeployment(t *testing.T, version oldVersion, keyed bool) *deployment {
 	s.topic = s.stream // pkg/jetstream demands it
 	s.addStream(natsgo.StreamConfig{})
 
+	return s.deploy(version, keyed)
+}
+
+func (s *scene) deploy(version oldVersion, keyed bool) *deployment {
 	return &deployment{scene: s, version: version, keyed: keyed, instances: map[string]instance{}, handlers: map[string][]string{}}
 }
 
@@ -256,7 +261,7 @@ func (d *deployment) startNew(name string) instance {
 		o.InboxPrefix, o.Timeout = d.inboxOf(name), require.Patience
 	})}
 	if d.keyed {
-		opts = append(opts, nats.WithOrderingKey(func(*message.Message) string { return "customer" }))
+		opts = append(opts, oneKey)
 	}
 
 	v := d.start(opts...)
@@ -267,9 +272,7 @@ func (d *deployment) startNew(name string) instance {
 }
 
 func (d *deployment) startOld(name string) instance {
-	conn, err := natsgo.Connect(d.url, natsgo.Timeout(require.Patience))
-	require.OK(d.t, err)
-	d.t.Cleanup(conn.Close)
+	conn, _ := clients.NATS(d.t, d.url)
 
 	ctx, cancel := context.WithCancel(d.t.Context())
 	before := d.consumers()

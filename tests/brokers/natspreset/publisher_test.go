@@ -26,8 +26,7 @@ func TestThePublisherCreatesAStreamBesideACoreSubscriber(t *testing.T) {
 func TestThePublisherReportsLimitsAndKeepsWorking(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{MaxMsgs: 1, Discard: natsgo.DiscardNew, MaxMsgSize: 1000})
+	s := withStream(t, natsgo.StreamConfig{MaxMsgs: 1, Discard: natsgo.DiscardNew, MaxMsgSize: 1000})
 
 	pub := s.publisher(s.url)
 	require.ErrorIs(t, pub.Publish(s.topic, message.NewMessage("huge", make([]byte, s.conn.MaxPayload()))), natsgo.ErrMaxPayload)

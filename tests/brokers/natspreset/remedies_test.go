@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -24,8 +23,7 @@ func (s *scene) addDocumentedConsumer(config natsgo.ConsumerConfig) {
 	config.DeliverGroup = "workers"
 	config.DeliverSubject = natsgo.NewInbox()
 
-	_, err := s.js.AddConsumer(s.stream, &config)
-	require.OK(s.t, err)
+	s.createConsumer(config)
 }
 
 func TestAHandMadeConsumerReadsOneOfTwoSubjects(t *testing.T) {
@@ -51,8 +49,7 @@ func TestAHandMadeConsumerReadsOneOfTwoSubjects(t *testing.T) {
 func TestASwitchFromAnIdleDeliverNewConsumerSkipsTheHistory(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.publish("history-1", "history-2")
 
 	old, err := s.js.SubscribeSync(s.topic, natsgo.DeliverNew())
@@ -78,8 +75,7 @@ func TestASwitchFromAnIdleDeliverNewConsumerSkipsTheHistory(t *testing.T) {
 func TestAMessageThatAnUnsafeConsumerHasLostCanBeRepublished(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	pub := s.publisher(s.url)
 	v := s.start()
 
@@ -106,8 +102,7 @@ func TestAMessageThatAnUnsafeConsumerHasLostCanBeRepublished(t *testing.T) {
 func TestASwitchOnAWorkQueueNeedsTheOldConsumerDeleted(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{Retention: natsgo.WorkQueuePolicy})
+	s := withStream(t, natsgo.StreamConfig{Retention: natsgo.WorkQueuePolicy})
 	s.addConsumer("old", s.topic)
 	s.publish("handled")
 
@@ -133,10 +128,9 @@ func TestASwitchOnAWorkQueueNeedsTheOldConsumerDeleted(t *testing.T) {
 func TestOneInstanceKeepsTheOrderAfterMissedDeliveries(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.addConsumer(s.presetConsumer(), s.topic)
-	v := s.start(nats.WithOrderingKey(func(*message.Message) string { return "all" }))
+	v := s.start(oneKey)
 
 	toOther := make(chan *natsgo.Msg, 1)
 	other, err := s.conn.ChanQueueSubscribe("deliver."+s.stream, s.presetConsumer(), toOther)

@@ -9,6 +9,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -17,8 +18,7 @@ import (
 func TestARollbackWorksOnlyWithoutDeliverNew(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
 	old := s.runWatermill(s.topic, natsgo.DeliverNew())
 	v := s.start()
@@ -47,7 +47,7 @@ func TestARollbackWorksOnlyWithoutDeliverNew(t *testing.T) {
 
 	messages, err := rollBack()
 	require.OK(t, err)
-	handle(t, messages, "during the rollback")
+	clients.RequireNext(t, messages, "during the rollback")
 }
 
 func TestASecondSwitchFromTheJetStreamPackage(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -31,8 +32,7 @@ func newOwnServer(t *testing.T) *ownServer {
 
 	o := &ownServer{NATS: servers.NewNATS(t.TempDir())}
 	o.configure("password: secret")
-	t.Cleanup(func() { require.OK(t, o.Kill()) })
-	require.OK(t, o.Start(t.Context()))
+	servers.StartPrivate(t, o.NATS)
 
 	o.scene = sceneOn(t, strings.Replace(o.Addr(), "//", "//operator:secret@", 1))
 	o.serviceURL = strings.Replace(o.Addr(), "//", "//service:secret@", 1)
@@ -95,7 +95,7 @@ func TestASubscriberNeedsNoPermissionToCreate(t *testing.T) {
 	v.requireNoErrors()
 
 	require.OK(t, o.js.DeleteConsumer(o.stream, o.presetConsumer()))
-	v.awaitNotReady("CONSUMER.CREATE")
+	clients.AwaitUnready(t, v, "CONSUMER.CREATE")
 }
 
 func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
@@ -146,15 +146,15 @@ func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing
 	require.OK(t, o.newPresetSubscriber(o.url).SubscribeInitialize(o.topic))
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
 
-	ids, keyed := running.Numbered("m-%d", 40), nats.WithOrderingKey(func(*message.Message) string { return "all" })
+	ids := running.Numbered("m-%d", 40)
 	o.publish(ids[:20]...)
 
-	first := o.newPresetSubscriber(o.serviceURL, keyed).subscribe(o.topic)
+	first := o.newPresetSubscriber(o.serviceURL, oneKey).subscribe(o.topic)
 	first.handle(ids[:20]...)
 	o.awaitAcks(o.presetConsumer())
 	require.OK(t, first.Ready(t.Context()))
 
-	second := o.newPresetSubscriber(o.serviceURL, keyed).subscribe(o.topic)
+	second := o.newPresetSubscriber(o.serviceURL, oneKey).subscribe(o.topic)
 	require.OK(t, first.Close())
 	o.publish(ids[20:]...)
 	second.handle(ids[20:]...)
@@ -201,7 +201,7 @@ func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing
 	// Only a lookup of the stream reveals this edit.
 	_, err := o.js.UpdateStream(&natsgo.StreamConfig{Name: o.stream, Subjects: []string{"other"}})
 	require.OK(t, err)
-	v.awaitNotReady(o.topic)
+	clients.AwaitUnready(t, v, o.topic)
 }
 
 func TestAServerThatCapsMaxAckPendingGetsALowerLimit(t *testing.T) {
@@ -227,7 +227,7 @@ func TestADeniedDeliverSubjectIsAnError(t *testing.T) {
 
 	v := o.newPresetSubscriber(o.serviceURL).subscribe(o.topic)
 	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
-	v.awaitNotReady("deliver." + o.stream)
+	clients.AwaitUnready(t, v, "deliver."+o.stream)
 
 	_, err := o.newPresetSubscriber(o.serviceURL).Subscribe(t.Context(), o.topic)
 	require.ErrorNames(t, err, "Permissions Violation", "deliver."+o.stream)
@@ -245,11 +245,11 @@ func TestAnOutageIsLoggedAndEndsReadiness(t *testing.T) {
 	require.OK(t, v.Ready(t.Context()))
 
 	require.OK(t, o.Kill())
-	v.awaitNotReady("nats: ")
+	clients.AwaitUnready(t, v, "nats: ")
 	v.awaitLog(watermill.ErrorLogLevel, "broker-lost")
 
 	o.restart("password: secret")
-	v.awaitReady()
+	clients.AwaitReady(t, v)
 	v.awaitLog(watermill.InfoLogLevel, "regained its broker")
 	o.publish("m")
 	v.handle("m")
@@ -267,10 +267,7 @@ func TestAnOutageWithManyMessagesInFlightLogsAFewLines(t *testing.T) {
 	v := o.start(nats.WithPrefetch(inFlight), nats.WithClientConfig(func(c *natsgo.Options) { c.ReconnectBufSize = -1 }))
 	o.publish(running.Numbered("m-%d", inFlight)...)
 
-	messages := make([]*message.Message, inFlight)
-	for i := range messages {
-		messages[i] = require.Await(t, "a message", v.messages)
-	}
+	messages := clients.Take(t, v.messages, inFlight)
 
 	require.OK(t, o.Kill())
 	v.awaitLog(watermill.ErrorLogLevel, "broker-lost")
@@ -303,8 +300,7 @@ func TestThePresetsOutlastRefusedCredentials(t *testing.T) {
 	v := o.newPresetSubscriber(o.serviceURL, counting(&refusals[0])).subscribe(o.topic)
 
 	pub, err := nats.NewDurablePublisher(o.serviceURL, counting(&refusals[1]))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	running.CloseLater(t, pub, err)
 
 	o.restart("password: rotated")
 	require.Eventually(t, "both clients were refused five times", func() bool { return min(refusals[0].Load(), refusals[1].Load()) >= 5 })
@@ -313,5 +309,5 @@ func TestThePresetsOutlastRefusedCredentials(t *testing.T) {
 	o.restart("password: secret")
 	require.Eventually(t, "publishing works again", func() bool { return pub.Publish(o.topic, message.NewMessage("m", nil)) == nil })
 	v.handle("m")
-	v.awaitReady()
+	clients.AwaitReady(t, v)
 }

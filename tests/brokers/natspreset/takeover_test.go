@@ -5,10 +5,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
-	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -28,7 +28,7 @@ func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscr
 	require.OK(s.t, err)
 
 	s.publish(running.Numbered("old-%d", 20)...)
-	handle(s.t, messages, running.Numbered("old-%d", 20)...)
+	clients.RequireNext(s.t, messages, running.Numbered("old-%d", 20)...)
 	s.awaitAcks("billing")
 
 	return old
@@ -51,8 +51,7 @@ func TestADurableThatDeliversExactlyTheTopicIsAdopted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s := newScene(t)
-			s.addStream(natsgo.StreamConfig{})
+			s := withStream(t, natsgo.StreamConfig{})
 
 			oldTopic := s.topic
 			if filter != "" {
@@ -85,24 +84,21 @@ func TestADurableThatCannotBeAdoptedIsRefusedWithAWayOut(t *testing.T) {
 	require.ErrorNames(t, err, `consumer "billing"`, s.stream+".>", s.presetConsumer(), "start sequence 21")
 	require.ErrorNames(t, err, "explicit acks", "NewInbox()")
 
-	_, err = s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+	s.createConsumer(natsgo.ConsumerConfig{
 		Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
 		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 21, AckPolicy: natsgo.AckExplicitPolicy,
 	})
-	require.OK(t, err)
 	v.subscribe(s.topic).handle("during the deploy")
 }
 
 func TestAPullConsumerIsRefused(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 
-	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy})
-	require.OK(t, err)
+	s.createConsumer(natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy})
 
-	_, err = s.newPresetSubscriber(s.url).Subscribe(t.Context(), s.topic)
+	_, err := s.newPresetSubscriber(s.url).Subscribe(t.Context(), s.topic)
 	require.ErrorNames(t, err, "pull consumer", s.presetConsumer())
 }
 
@@ -110,8 +106,7 @@ func TestAPullConsumerIsRefused(t *testing.T) {
 func TestThePresetsConsumerKeepsItsPositionBesideADurable(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.publish("handled")
 
 	earlier := s.start()
@@ -145,8 +140,7 @@ func TestARollingDeployFromWatermillNeitherRepeatsNorLosesEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s := newScene(t)
-			s.addStream(natsgo.StreamConfig{})
+			s := withStream(t, natsgo.StreamConfig{})
 
 			old := s.runWatermill(s.topic, policy)
 			v := s.start()
@@ -179,10 +173,8 @@ func TestATakeoverKeepsTheMessagesOfAnyRetentionPolicy(t *testing.T) {
 		t.Run(retention.String(), func(t *testing.T) {
 			t.Parallel()
 
-			s := newScene(t)
-			s.addStream(natsgo.StreamConfig{Retention: retention})
-
-			d := &deployment{scene: s, version: oldVersion{group: "billing"}, instances: map[string]instance{}, handlers: map[string][]string{}}
+			s := withStream(t, natsgo.StreamConfig{Retention: retention})
+			d := s.deploy(oldVersion{group: "billing"}, false)
 			d.run("+old1, +new1, -old1, +new2")
 			require.Equal(t, "events that a new instance has repeated", d.repeated(isAny), nil)
 
@@ -201,11 +193,10 @@ func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
 	s.addStream(natsgo.StreamConfig{})
 	s.publish("handled", "new")
 
-	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+	s.createConsumer(natsgo.ConsumerConfig{
 		Name: "watermill__billing__" + s.topic, AckPolicy: natsgo.AckExplicitPolicy, InactiveThreshold: 10 * require.Patience,
 		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 2,
 	})
-	require.OK(t, err)
 
 	v := s.start()
 	v.handle("new")
@@ -217,17 +208,14 @@ func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
 func TestAHandMadeConsumerKeepsTheOrderAcrossInstances(t *testing.T) {
 	t.Parallel()
 
-	s := newScene(t)
-	s.addStream(natsgo.StreamConfig{})
+	s := withStream(t, natsgo.StreamConfig{})
 	s.publish("handled by the old version")
 
-	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+	s.createConsumer(natsgo.ConsumerConfig{
 		Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
 		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 2, AckPolicy: natsgo.AckExplicitPolicy,
 	})
-	require.OK(t, err)
 
-	oneKey := nats.WithOrderingKey(func(*message.Message) string { return "all" })
 	active := s.start(oneKey)
 	s.publish("first")
 	active.handle("first")
@@ -236,9 +224,7 @@ func TestAHandMadeConsumerKeepsTheOrderAcrossInstances(t *testing.T) {
 	events := running.Numbered("new-%d", 40)
 	s.publish(events...)
 
-	for _, event := range events {
-		active.handle(event)
-	}
+	active.handle(events...)
 
 	active.requireNoErrors()
 	standby.requireNoErrors()
