@@ -3,23 +3,19 @@ package forgetting_test
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill"
-	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -30,38 +26,29 @@ func TestARollingDeploymentFromKafkaToABlockingGoChannel(t *testing.T) {
 		return
 	}
 
-	for name, subscribe := range map[string]func(addr, group string) (message.Subscriber, error){
-		"the preset": func(addr, group string) (message.Subscriber, error) { return kafka.NewDurableSubscriber(addr, group) },
-		"Watermill's subscriber": func(addr, group string) (message.Subscriber, error) {
-			config := wmkafka.DefaultSaramaSubscriberConfig()
-			config.Consumer.Offsets.Initial = sarama.OffsetOldest
-
-			return wmkafka.NewSubscriber(wmkafka.SubscriberConfig{Brokers: []string{addr}, ConsumerGroup: group, OverwriteSaramaConfig: config}, nil)
+	for name, subscribe := range map[string]func(t *testing.T, group string) message.Subscriber{
+		"the preset": func(t *testing.T, group string) message.Subscriber {
+			return clients.PresetOf(t, "kafka").Subscriber(t, group)
+		},
+		"Watermill's subscriber": func(t *testing.T, group string) message.Subscriber {
+			return clients.KafkaSubscriber(t, group, sarama.OffsetOldest)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			addr, topic := servers.Addr(t, "kafka"), "orders_"+strings.ToLower(watermill.NewULID())
+			topic := clients.NewName()
 			db, ids := testdb.OpenWithEffects(t, testdb.Default()), running.Numbered("e%d", 320)
 			db.SetDuration(t, "Resend", time.Second)
 
-			pub, err := kafka.NewDurablePublisher(addr)
-			running.CloseLater(t, pub, err)
-
-			for _, id := range ids {
-				require.OK(t, pub.Publish(topic, message.NewMessage(id, nil)))
-			}
+			clients.Publish(t, clients.PresetOf(t, "kafka").Publisher(t), topic, ids...)
 
 			var billed atomic.Int32
 
 			stopOld := func() {}
 
 			for _, share := range []int32{80, 160, 240, 320} {
-				sub, err := subscribe(addr, topic)
-				require.OK(t, err)
-
-				stop := startInstance(t, db, sub, topic, &billed)
+				stop := startInstance(t, db, subscribe(t, topic), topic, &billed)
 
 				stopOld()
 				stopOld = stop
@@ -81,8 +68,7 @@ func startInstance(t *testing.T, db *testdb.DB, orders message.Subscriber, topic
 	s, router := fixture.New(t, db), running.NewRouter(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 
-	events, err := s.Inbox.Publisher("events", channel)
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, s.Inbox, "events", channel)
 
 	router.AddPlugin(s.Inbox.Plugin)
 	router.AddMiddleware(inbox.FailuresOnly(nil), s.Inbox.Middleware)

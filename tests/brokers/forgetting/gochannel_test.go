@@ -49,8 +49,7 @@ func startChain(t *testing.T, db *testdb.DB, connect client, returns bool) *chai
 	c := &chain{service: newService(t, db, connect)}
 	c.topic = "orders"
 
-	events, err := c.Inbox.Publisher("events", c.pub)
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, c.Inbox, "events", c.pub)
 
 	c.router.AddPlugin(c.Inbox.Plugin)
 
@@ -71,15 +70,13 @@ func startChain(t *testing.T, db *testdb.DB, connect client, returns bool) *chai
 		c.billing = c.router.AddConsumerHandler("billing", c.topic, c.sub, fixture.WithoutOutputs(bill))
 	}
 
-	c.billing.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			msg.SetContext(context.WithValue(msg.Context(), deliveryKey{}, msg.Context()))
-			c.arrived.Add(1)
+	c.billing.AddMiddleware(running.Before(func(msg *message.Message) error {
+		msg.SetContext(context.WithValue(msg.Context(), deliveryKey{}, msg.Context()))
+		c.arrived.Add(1)
 
-			return h(msg)
-		}
-	}, inbox.FailuresOnly(nil), c.Inbox.Middleware)
-	c.router.AddConsumerHandler("shipping", "paid", c.sub, func(msg *message.Message) error { return c.Write(msg.Context(), msg.UUID) }).
+		return nil
+	}), inbox.FailuresOnly(nil), c.Inbox.Middleware)
+	c.router.AddConsumerHandler("shipping", "paid", c.sub, c.charge).
 		AddMiddleware(inbox.FailuresOnly(nil), c.Inbox.Middleware)
 
 	c.stop = running.Run(t, c.router)
@@ -195,14 +192,12 @@ func TestABatchTakesAnyContext(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), onJetStream(), inbox.WithBatching(8))
-	s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			msg.SetContext(withFields{msg.Context(), map[string]string{"id": msg.UUID}})
+	s.middlewares = append(s.middlewares, running.Before(func(msg *message.Message) error {
+		msg.SetContext(withFields{msg.Context(), map[string]string{"id": msg.UUID}})
 
-			return h(msg)
-		}
-	})
-	s.start(t, func(msg *message.Message) error { return s.Write(msg.Context(), msg.UUID) })
+		return nil
+	}))
+	s.start(t, s.charge)
 	s.publish(t, "e1")
 	s.AwaitEffects(t, "e1")
 }

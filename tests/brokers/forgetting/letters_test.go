@@ -375,10 +375,10 @@ func TestAMessageWithoutAnID(t *testing.T) {
 
 		s.middlewares = append(s.middlewares, middleware.Retry{MaxRetries: 3}.Middleware, failAfterCommit)
 		returned := s.countReturns()
-		broker := &failingFirst{}
+		broker := new(running.Recorder)
+		broker.FailNext(1, errBusy)
 
-		events, err := s.Inbox.Publisher("events", broker)
-		require.OK(t, err)
+		events := fixture.NewPublisher(t, s.Inbox, "events", broker)
 
 		s.start(t, func(msg *message.Message) error {
 			receipt := message.NewMessageWithContext(msg.Context(), fmt.Sprint(calls.Add(1)), nil)
@@ -387,7 +387,7 @@ func TestAMessageWithoutAnID(t *testing.T) {
 		})
 		publish(t, s, payloads...)
 
-		require.Eventually(t, "all receipts", func() bool { return returned.Load() == 3 && broker.calls.Load() > 3 })
+		require.Eventually(t, "all receipts", func() bool { return returned.Load() == 3 && broker.Calls() > 3 })
 		require.Equal(t, "effects", db.Effects(t), map[string]int{"a": 1, "b": 2})
 		require.Equal(t, "calls", calls.Load(), 3)
 		require.Equal(t, "notices", s.Log.Count("generated-id"), 1)
@@ -428,13 +428,11 @@ func TestAMessageWithoutAnID(t *testing.T) {
 
 	testdb.ForEachDialect(t, "gets no id on core NATS if a middleware splits it", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, onCoreNATS)
-		s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				msg.Payload = msg.Payload[:1]
+		s.middlewares = append(s.middlewares, running.Before(func(msg *message.Message) error {
+			msg.Payload = msg.Payload[:1]
 
-				return h(msg)
-			}
-		})
+			return nil
+		}))
 		s.start(t, s.charge)
 		publish(t, s, "a,b")
 
@@ -442,19 +440,6 @@ func TestAMessageWithoutAnID(t *testing.T) {
 		db.RequireOnce(t)
 	})
 }
-
-// failingFirst is a publisher whose first call fails.
-type failingFirst struct{ calls atomic.Int32 }
-
-func (p *failingFirst) Publish(string, ...*message.Message) error {
-	if p.calls.Add(1) == 1 {
-		return errBusy
-	}
-
-	return nil
-}
-
-func (*failingFirst) Close() error { return nil }
 
 func TestALetterHasNoCredentials(t *testing.T) {
 	t.Parallel()

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	natsgo "github.com/nats-io/nats.go"
@@ -13,26 +12,10 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // These tests follow docs/warnings.md#when-a-refused-event-is-lost.
-
-func onKafkaGroup(group string, initial int64) client {
-	return func(t *testing.T) (message.Publisher, message.Subscriber) {
-		brokers, config := []string{servers.Addr(t, "kafka")}, kafka.DefaultSaramaSubscriberConfig()
-		config.Consumer.Offsets.Initial = initial
-
-		pub, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers}, nil)
-		running.CloseLater(t, pub, err)
-
-		sub, err := kafka.NewSubscriber(kafka.SubscriberConfig{Brokers: brokers, ConsumerGroup: group, OverwriteSaramaConfig: config}, nil)
-		running.CloseLater(t, sub, err)
-
-		return pub, sub
-	}
-}
 
 func TestARefusalNamesTheRiskThatTheInboxCanSee(t *testing.T) {
 	t.Parallel()
@@ -85,7 +68,7 @@ func TestAKafkaGroupFromTheOldestOffsetGetsARefusedEventAfterARestart(t *testing
 
 	fixed := newService(t, db, connect)
 	fixed.topic = broken.topic
-	fixed.start(t, func(msg *message.Message) error { return fixed.Write(msg.Context(), msg.UUID) })
+	fixed.start(t, fixed.charge)
 	db.AwaitEffects(t, "e1")
 }
 

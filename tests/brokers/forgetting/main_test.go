@@ -3,21 +3,18 @@
 package forgetting_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
-	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	natsgo "github.com/nats-io/nats.go"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -58,14 +55,9 @@ func onJetStream(options ...natsgo.SubOpt) client {
 func provision(t *testing.T, stream string, consumer *natsgo.ConsumerConfig) {
 	t.Helper()
 
-	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	_, js := clients.NATS(t, servers.Addr(t, "nats"))
 
-	js, err := conn.JetStream()
-	require.OK(t, err)
-
-	_, err = js.AddStream(&natsgo.StreamConfig{Name: stream, Subjects: []string{stream}})
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: stream, Subjects: []string{stream}})
 	require.OK(t, err)
 
 	_, err = js.AddConsumer(stream, consumer)
@@ -87,17 +79,10 @@ func inQueueGroup(t *testing.T) (message.Publisher, message.Subscriber) {
 
 func onRabbitMQ(change func(*amqp.Config)) client {
 	return func(t *testing.T) (message.Publisher, message.Subscriber) {
-		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-		config.Publish.ConfirmDelivery = true
+		config := clients.DurableQueue(t)
 		change(&config)
 
-		pub, err := amqp.NewPublisher(config, watermill.NopLogger{})
-		running.CloseLater(t, pub, err)
-
-		sub, err := amqp.NewSubscriber(config, watermill.NopLogger{})
-		running.CloseLater(t, sub, err)
-
-		return pub, sub
+		return clients.AMQPPublisher(t, config), clients.AMQPSubscriber(t, config)
 	}
 }
 
@@ -105,28 +90,16 @@ var withoutRequeue = onRabbitMQ(func(c *amqp.Config) { c.Consume.NoRequeueOnNack
 
 func onRedis(group string) client {
 	return func(t *testing.T) (message.Publisher, message.Subscriber) {
-		options := &redis.Options{Addr: servers.Addr(t, "redis")}
+		addr := servers.Addr(t, "redis")
 
-		pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: redis.NewClient(options)}, nil)
-		running.CloseLater(t, pub, err)
-
-		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{Client: redis.NewClient(options), ConsumerGroup: group}, nil)
-		running.CloseLater(t, sub, err)
-
-		return pub, sub
+		return clients.RedisPublisher(t, addr), clients.RedisSubscriber(t, addr, redisstream.SubscriberConfig{ConsumerGroup: group})
 	}
 }
 
-func onKafkaWithoutGroup(t *testing.T) (message.Publisher, message.Subscriber) {
-	brokers := []string{servers.Addr(t, "kafka")}
-
-	pub, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers, Marshaler: kafka.DefaultMarshaler{}}, nil)
-	running.CloseLater(t, pub, err)
-
-	sub, err := kafka.NewSubscriber(kafka.SubscriberConfig{Brokers: brokers, Unmarshaler: kafka.DefaultMarshaler{}}, nil)
-	running.CloseLater(t, sub, err)
-
-	return pub, sub
+func onKafkaGroup(group string, initial int64) client {
+	return func(t *testing.T) (message.Publisher, message.Subscriber) {
+		return clients.KafkaPublisher(t), clients.KafkaSubscriber(t, group, initial)
+	}
 }
 
 // traced is a service's own wrapper.
@@ -163,7 +136,7 @@ func newService(t *testing.T, db *testdb.DB, connect client, opts ...inbox.Optio
 	t.Helper()
 
 	s := &service{
-		Service: fixture.New(t, db, opts...), topic: "orders_" + strings.ToLower(watermill.NewULID()), router: running.NewRouter(t),
+		Service: fixture.New(t, db, opts...), topic: clients.NewName(), router: running.NewRouter(t),
 		middlewares: []message.HandlerMiddleware{inbox.FailuresOnly(nil)},
 	}
 	s.pub, s.sub = connect(t)
@@ -212,9 +185,7 @@ func (s *service) start(t *testing.T, h message.NoPublishHandlerFunc) (stop func
 func (s *service) publish(t *testing.T, ids ...string) {
 	t.Helper()
 
-	for _, id := range ids {
-		require.OK(t, s.pub.Publish(s.topic, message.NewMessage(id, nil)))
-	}
+	clients.Publish(t, s.pub, s.topic, ids...)
 }
 
 // addPoisonQueue replaces the middlewares, and returns the poison copies so far.

@@ -106,7 +106,7 @@ func TestAShutdownDoesNotGiveUpTheOnlyCopy(t *testing.T) {
 
 		second := newService(t, db, withoutRequeue)
 		second.topic = first.topic
-		serve(second, func(msg *message.Message) error { return second.Write(msg.Context(), msg.UUID) })
+		serve(second, second.charge)
 		db.AwaitEffects(t, "e1")
 	})
 }
@@ -150,13 +150,11 @@ func TestCoreNATSLosesNothingInADatabaseOutage(t *testing.T) {
 			db, cable := direct.ThroughWire(t)
 			s, ids := newService(t, db, c.connect, c.opts...), running.Numbered("e%d", 10)
 
-			s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					context.AfterFunc(msg.Context(), func() { timeouts.Add(1) })
+			s.middlewares = append(s.middlewares, running.Before(func(msg *message.Message) error {
+				context.AfterFunc(msg.Context(), func() { timeouts.Add(1) })
 
-					return h(msg)
-				}
-			})
+				return nil
+			}))
 			s.start(t, func(msg *message.Message) error { return cmp.Or(msg.Context().Err(), s.Write(msg.Context(), msg.UUID)) })
 
 			plugIn := cable.Unplug()
@@ -178,7 +176,7 @@ func TestCoreNATSLosesNothingWhileRequestsFillThePool(t *testing.T) {
 		db.SetMaxOpenConns(size)
 
 		s := newService(t, db, onCoreNATS, inbox.WithTxTimeout(txTimeout))
-		s.start(t, func(msg *message.Message) error { return s.Write(msg.Context(), msg.UUID) })
+		s.start(t, s.charge)
 
 		var requests []*sql.Conn
 

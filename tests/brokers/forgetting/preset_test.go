@@ -8,31 +8,26 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/rabbitmq/amqp091-go"
 
 	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func presetWithoutRequeue(arguments amqp091.Table) client {
 	return func(t *testing.T) (message.Publisher, message.Subscriber) {
-		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-		config.Publish.ConfirmDelivery = true
+		config := clients.DurableQueue(t)
 		config.Consume.NoRequeueOnNack = true
 		config.Queue.Arguments = arguments
-
-		pub, err := amqp.NewPublisher(config, watermill.NopLogger{})
-		running.CloseLater(t, pub, err)
 
 		sub, err := inboxamqp.NewSubscriber(config, watermill.NopLogger{})
 		running.CloseLater(t, sub, err)
 
-		return pub, sub
+		return clients.AMQPPublisher(t, config), sub
 	}
 }
 
@@ -64,7 +59,7 @@ func TestThePresetKeepsARefusedEventThatItsNackWouldDrop(t *testing.T) {
 
 			fixed := newService(t, db, presetWithoutRequeue(nil))
 			fixed.topic = broken.topic
-			fixed.start(t, func(msg *message.Message) error { return fixed.Write(msg.Context(), msg.UUID) })
+			fixed.start(t, fixed.charge)
 			db.AwaitEffects(t, ids...)
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
@@ -20,6 +21,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -41,7 +43,7 @@ func TestAWriteWithoutTheContextLosesNoEvent(t *testing.T) {
 		"NoRequeueOnNack":       withoutRequeue,
 		"an auto-delete queue":  onRabbitMQ(func(c *amqp.Config) { c.Queue.AutoDelete = true }),
 		"Redis without a group": onRedis(""),
-		"Kafka without a group": onKafkaWithoutGroup,
+		"Kafka without a group": onKafkaGroup("", sarama.OffsetNewest),
 	} {
 		testdb.ForEachDialect(t, "on "+name, func(t *testing.T, db *testdb.DB) {
 			s, ids := newService(t, db, connect), running.Numbered("e%d", 10)
@@ -175,8 +177,7 @@ func TestWhereAWriteWithoutTheContextRuns(t *testing.T) {
 		s, topic := newService(t, db, onCoreNATS), running.NewPubSub(t)
 		created := running.Collect(t, topic, "created")
 
-		events, err := s.Inbox.Publisher("events", topic)
-		require.OK(t, err)
+		events := fixture.NewPublisher(t, s.Inbox, "events", topic)
 
 		s.start(t, func(msg *message.Message) error {
 			err := s.chargeWithoutContext(msg)

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -19,13 +20,11 @@ import (
 func (s *service) countArrivals() *atomic.Int32 {
 	arrived := new(atomic.Int32)
 
-	s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			arrived.Add(1)
+	s.middlewares = append(s.middlewares, running.Before(func(*message.Message) error {
+		arrived.Add(1)
 
-			return h(msg)
-		}
-	})
+		return nil
+	}))
 
 	return arrived
 }
@@ -80,8 +79,7 @@ func TestOneAtATimeFinishesTheBacklogOfAGoChannelInAStop(t *testing.T) {
 
 			s, release := newService(t, db, connect), make(chan struct{})
 
-			events, err := s.Inbox.Publisher("events", s.pub)
-			require.OK(t, err)
+			events := fixture.NewPublisher(t, s.Inbox, "events", s.pub)
 
 			// A stop drops the messages that have not left the GoChannel.
 			var taken atomic.Int32
@@ -92,18 +90,14 @@ func TestOneAtATimeFinishesTheBacklogOfAGoChannelInAStop(t *testing.T) {
 				}
 			}), inbox.OneAtATime)
 
-			s.router.AddConsumerHandler("shipping", "paid", s.sub, func(msg *message.Message) error {
-				return s.Write(msg.Context(), msg.UUID)
-			})
-			s.middlewares = append(s.middlewares, func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					if strings.HasPrefix(msg.UUID, "paid") {
-						<-release
-					}
-
-					return h(msg)
+			s.router.AddConsumerHandler("shipping", "paid", s.sub, s.charge)
+			s.middlewares = append(s.middlewares, running.Before(func(msg *message.Message) error {
+				if strings.HasPrefix(msg.UUID, "paid") {
+					<-release
 				}
-			})
+
+				return nil
+			}))
 
 			stop := s.start(t, func(msg *message.Message) error {
 				return events.Publish("paid", message.NewMessageWithContext(msg.Context(), "paid "+msg.UUID, nil))

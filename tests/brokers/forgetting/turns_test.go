@@ -17,7 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
-	inboxkafka "github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -89,9 +89,7 @@ func (r *rollout) serve(t *testing.T, sub message.Subscriber, share int, byConte
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 
-	ended := make(chan error, 1)
-
-	go func() { ended <- router.Run(ctx) }()
+	ended := running.Go(func() error { return router.Run(ctx) })
 
 	require.Await(t, "the instance's share", reached)
 
@@ -128,9 +126,7 @@ func TestAStopBehindOneAtATimeBeginsNoWaitingEvent(t *testing.T) {
 	onPartitions := func(t *testing.T, topic string) (ids []string) {
 		brokers := []string{servers.Addr(t, "kafka")}
 
-		admin, err := sarama.NewClusterAdmin(brokers, nil)
-		running.CloseLater(t, admin, err)
-		require.OK(t, admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}, false))
+		clients.CreateKafkaTopic(t, topic, partitions)
 
 		byFirstLetter := kafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) { return msg.UUID[:1], nil })
 		pub, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers, Marshaler: byFirstLetter}, nil)
@@ -145,8 +141,7 @@ func TestAStopBehindOneAtATimeBeginsNoWaitingEvent(t *testing.T) {
 	}
 
 	quorum := func(t *testing.T) amqp.Config {
-		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-		config.Publish.ConfirmDelivery = true
+		config := clients.DurableQueue(t)
 		config.Marshaler = inboxamqp.Marshaler{} // Watermill's marshaler cannot read a quorum queue's redeliveries
 		config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum"}
 
@@ -155,47 +150,32 @@ func TestAStopBehindOneAtATimeBeginsNoWaitingEvent(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		fill      func(t *testing.T, topic string) (ids []string)
-		subscribe func(t *testing.T, group string) (message.Subscriber, error)
+		subscribe func(t *testing.T, group string) message.Subscriber
 	}{
-		"Kafka": {onPartitions, func(t *testing.T, group string) (message.Subscriber, error) {
-			config := kafka.DefaultSaramaSubscriberConfig()
-			config.Consumer.Offsets.Initial = sarama.OffsetOldest
-			brokers := []string{servers.Addr(t, "kafka")}
-
-			return kafka.NewSubscriber(kafka.SubscriberConfig{Brokers: brokers, ConsumerGroup: group, OverwriteSaramaConfig: config}, nil)
+		"Kafka": {onPartitions, func(t *testing.T, group string) message.Subscriber {
+			return clients.KafkaSubscriber(t, group, sarama.OffsetOldest)
 		}},
-		"Kafka's preset": {onPartitions, func(t *testing.T, group string) (message.Subscriber, error) {
-			return inboxkafka.NewDurableSubscriber(servers.Addr(t, "kafka"), group, inboxkafka.WithLogger(watermill.NopLogger{}))
+		"Kafka's preset": {onPartitions, func(t *testing.T, group string) message.Subscriber {
+			return clients.Preset{Broker: "kafka", URL: servers.Addr(t, "kafka"), Logger: watermill.NopLogger{}}.Subscriber(t, group)
 		}},
 		"a quorum queue": {func(t *testing.T, topic string) []string {
-			sub, err := amqp.NewSubscriber(quorum(t), watermill.NopLogger{})
-			running.CloseLater(t, sub, err)
-			require.OK(t, sub.SubscribeInitialize(topic))
-
-			pub, err := amqp.NewPublisher(quorum(t), watermill.NopLogger{})
-			running.CloseLater(t, pub, err)
+			require.OK(t, clients.AMQPSubscriber(t, quorum(t)).SubscribeInitialize(topic))
 
 			ids := running.Numbered("0-%02d", events)
-			for _, id := range ids {
-				require.OK(t, pub.Publish(topic, message.NewMessage(id, nil)))
-			}
+			clients.Publish(t, clients.AMQPPublisher(t, quorum(t)), topic, ids...)
 
 			return ids
-		}, func(t *testing.T, _ string) (message.Subscriber, error) {
-			return amqp.NewSubscriber(quorum(t), watermill.NopLogger{})
-		}},
+		}, func(t *testing.T, _ string) message.Subscriber { return clients.AMQPSubscriber(t, quorum(t)) }},
 	} {
 		for stop, byContext := range map[string]bool{"Router.Close": false, "the end of Run's context": true} {
 			t.Run(name+", "+stop, func(t *testing.T) {
 				t.Parallel()
 
-				r := &rollout{db: testdb.OpenWithEffects(t, testdb.Default()), topic: "orders_" + strings.ToLower(watermill.NewULID())}
+				r := &rollout{db: testdb.OpenWithEffects(t, testdb.Default()), topic: clients.NewName()}
 				ids := c.fill(t, r.topic)
 
 				for _, share := range []int{15, 30, 45, events} {
-					sub, err := c.subscribe(t, r.topic)
-					require.OK(t, err)
-					r.serve(t, sub, share, byContext)
+					r.serve(t, c.subscribe(t, r.topic), share, byContext)
 				}
 
 				t.Logf("%d calls, %d of them begun in a shutdown, and %d out of order", len(r.begun), r.late, r.outOfOrder())
