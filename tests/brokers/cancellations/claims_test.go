@@ -2,17 +2,16 @@ package cancellations_test
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -31,7 +30,7 @@ func TestTheRedeliveriesOfAHungCallDoNotFillThePool(t *testing.T) {
 		db.SetDuration(t, "Overtime", time.Hour)
 		db.SetMaxOpenConns(pool)
 
-		addr, topic := servers.Addr(t, "nats"), "orders_"+strings.ToLower(watermill.NewULID())
+		addr, topic := servers.Addr(t, "nats"), clients.NewName()
 		jetStream := wmnats.JetStreamConfig{AutoProvision: true, SubscribeOptions: []nats.SubOpt{nats.ManualAck(), nats.AckWait(deadline)}}
 
 		pub, err := watermillnats.NewPublisher(wmnats.PublisherConfig{URL: addr, JetStream: jetStream}, nil)
@@ -44,13 +43,11 @@ func TestTheRedeliveriesOfAHungCallDoNotFillThePool(t *testing.T) {
 		deliveries, hang := make(chan struct{}, 1000), make(chan struct{})
 		release := sync.OnceFunc(func() { close(hang) })
 
-		countDeliveries := func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				deliveries <- struct{}{}
+		countDeliveries := running.Before(func(*message.Message) error {
+			deliveries <- struct{}{}
 
-				return h(msg)
-			}
-		}
+			return nil
+		})
 
 		router.AddMiddleware(countDeliveries, inbox.FailuresOnly(nil), s.Inbox.Middleware)
 		router.AddPlugin(s.Inbox.Plugin)
@@ -71,9 +68,7 @@ func TestTheRedeliveriesOfAHungCallDoNotFillThePool(t *testing.T) {
 		}
 
 		later := running.Numbered("later-%d", 5)
-		for _, id := range later {
-			require.OK(t, pub.Publish(topic, message.NewMessage(id, nil)))
-		}
+		clients.Publish(t, pub, topic, later...)
 
 		db.AwaitEffects(t, later...)
 		release()

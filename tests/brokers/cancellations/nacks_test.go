@@ -33,7 +33,7 @@ type nacking struct {
 // nackResult has the events of the log's error lines, and the number of poison copies.
 type nackResult struct {
 	Logged   []string
-	Poisoned int32
+	Poisoned int
 }
 
 func TestANackAfterAQuerysTimeout(t *testing.T) {
@@ -71,7 +71,7 @@ func (n nacking) run(t *testing.T) nackResult {
 	s, log := newService(t, wiring{}), fixture.NewLog()
 	router, pool := message.NewDefaultRouter(log), s.db.DB
 
-	poisonQueue, err := middleware.PoisonQueue(s, "poison")
+	poisonQueue, err := middleware.PoisonQueue(&s.poisonTopic, "poison")
 	require.OK(t, err)
 
 	router.AddMiddleware(n.inFront(poisonQueue)...)
@@ -112,7 +112,7 @@ func (n nacking) run(t *testing.T) nackResult {
 	stop()
 	s.db.RequireOnce(t, events...)
 
-	return nackResult{loggedEvents(log, n.isPlain), s.poisoned.Load()}
+	return nackResult{loggedEvents(log, n.isPlain), s.poisonTopic.Calls()}
 }
 
 func slowQuery(ctx context.Context, db *testdb.DB, pool *sql.DB) error {

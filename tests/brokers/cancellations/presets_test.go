@@ -7,9 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -19,33 +17,7 @@ import (
 func TestAPresetWaitsLongerInsteadOfTheGracePeriod(t *testing.T) {
 	t.Parallel()
 
-	for broker, c := range map[string]struct {
-		subscriber func(url, consumer string) (message.Subscriber, error)
-		publisher  func(url string) (message.Publisher, error)
-		wait       time.Duration
-	}{
-		"rabbitmq": {
-			func(url, consumer string) (message.Subscriber, error) {
-				return amqp.NewDurableSubscriber(url, consumer)
-			},
-			func(url string) (message.Publisher, error) { return amqp.NewDurablePublisher(url) },
-			10 * time.Second,
-		},
-		"nats": {
-			func(url, consumer string) (message.Subscriber, error) {
-				return nats.NewDurableSubscriber(url, consumer)
-			},
-			func(url string) (message.Publisher, error) { return nats.NewDurablePublisher(url) },
-			10 * time.Second,
-		},
-		"kafka": {
-			func(url, consumer string) (message.Subscriber, error) {
-				return kafka.NewDurableSubscriber(url, consumer)
-			},
-			func(url string) (message.Publisher, error) { return kafka.NewDurablePublisher(url) },
-			5 * time.Second,
-		},
-	} {
+	for broker, wait := range map[string]time.Duration{"rabbitmq": 10 * time.Second, "nats": 10 * time.Second, "kafka": 5 * time.Second} {
 		if !servers.Included(t, broker, "postgres") {
 			continue
 		}
@@ -65,11 +37,8 @@ func TestAPresetWaitsLongerInsteadOfTheGracePeriod(t *testing.T) {
 				return ctx.Err()
 			}
 
-			sub, err := c.subscriber(servers.Addr(t, broker), s.topic)
-			running.CloseLater(t, sub, err)
-
-			pub, err := c.publisher(servers.Addr(t, broker))
-			running.CloseLater(t, pub, err)
+			preset := clients.PresetOf(t, broker)
+			sub, pub := preset.Subscriber(t, s.topic), preset.Publisher(t)
 
 			stop := s.start(t, sub)
 			running.Publish(t, pub, s.topic, message.NewMessage(troubled, nil))
@@ -78,8 +47,8 @@ func TestAPresetWaitsLongerInsteadOfTheGracePeriod(t *testing.T) {
 			began := time.Now()
 			stop()
 
-			if waited := require.Await(t, "the cancellation", cancelledAt).Sub(began); waited < c.wait {
-				t.Errorf("the handler was cancelled after %s, want %s", waited, c.wait)
+			if waited := require.Await(t, "the cancellation", cancelledAt).Sub(began); waited < wait {
+				t.Errorf("the handler was cancelled after %s, want %s", waited, wait)
 			}
 		})
 	}

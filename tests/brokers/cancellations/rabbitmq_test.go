@@ -6,34 +6,19 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
-	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // fillQueue publishes the events, and returns a function that connects an instance to their queue.
 func fillQueue(t *testing.T, s *service) (subscribe func() message.Subscriber) {
-	config := wmamqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
-	config.Publish.ConfirmDelivery = true
+	config := clients.DurableQueue(t)
+	require.OK(t, clients.AMQPSubscriber(t, config).SubscribeInitialize(s.topic))
+	s.publishEvents(t, clients.AMQPPublisher(t, config))
 
-	subscribe = func() message.Subscriber {
-		sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
-		running.CloseLater(t, sub, err)
-
-		return sub
-	}
-
-	require.OK(t, subscribe().(*wmamqp.Subscriber).SubscribeInitialize(s.topic))
-
-	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	running.CloseLater(t, pub, err)
-	s.publishEvents(t, pub)
-
-	return subscribe
+	return func() message.Subscriber { return clients.AMQPSubscriber(t, config) }
 }
 
 // compareWithPlainWatermill is compare, and also requires that the service is right before it adds the inbox.

@@ -9,11 +9,11 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
-	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -132,9 +132,7 @@ func subscribeToKafka(t *testing.T, s *service) message.Subscriber {
 func startOnKafka(t *testing.T, s *service) {
 	s.start(t, subscribeToKafka(t, s))
 
-	pub, err := kafka.NewDurablePublisher(servers.Addr(t, "kafka"))
-	running.CloseLater(t, pub, err)
-	s.publishEvents(t, pub)
+	s.publishEvents(t, clients.PresetOf(t, "kafka").Publisher(t))
 	s.awaitCall(t)
 }
 
@@ -185,24 +183,10 @@ func TestACallAtTheAckDeadlineOfWatermillSQL(t *testing.T) {
 	requireRightAfter(t, ackDeadline, func(t *testing.T, s *service) { s.start(t, fillTable(t, s)()) })
 }
 
-// fillTable is fillStream for watermill-sql. It uses MariaDB, because on PostgreSQL the transactions of other tests
-// would delay the subscriber.
+// fillTable is fillStream for watermill-sql.
 func fillTable(t *testing.T, s *service) (subscribe func() message.Subscriber) {
-	topics, schema := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB), wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
+	topics := testdb.Open(t, testdb.MySQL).DB
+	s.publishEvents(t, clients.SQLPublisher(t, topics))
 
-	pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema, AutoInitializeSchema: true}, nil)
-	running.CloseLater(t, pub, err)
-	s.publishEvents(t, pub)
-
-	deadline := ackDeadline
-
-	return func() message.Subscriber {
-		sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
-			SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
-			AckDeadline: &deadline, PollInterval: 20 * time.Millisecond,
-		}, nil)
-		running.CloseLater(t, sub, err)
-
-		return sub
-	}
+	return func() message.Subscriber { return clients.SQLSubscriber(t, topics, ackDeadline) }
 }

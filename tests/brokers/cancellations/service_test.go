@@ -5,16 +5,15 @@ package cancellations_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -95,7 +94,8 @@ type service struct {
 	timeout time.Duration                                 // of Timeout, if the call needs that middleware
 	isLate  bool                                          // the handler needs more time after a failed call
 
-	calls, successes, failedDeliveries, poisoned atomic.Int32 // of the troubled event
+	calls, successes, failedDeliveries atomic.Int32 // of the troubled event
+	poisonTopic                        running.Recorder
 }
 
 func newService(t *testing.T, w wiring) *service {
@@ -105,7 +105,7 @@ func newService(t *testing.T, w wiring) *service {
 	db.SetDuration(t, "Grace", 200*time.Millisecond)
 	db.SetDuration(t, "Overtime", 400*time.Millisecond)
 
-	return &service{wiring: w, db: db, topic: "orders_" + strings.ToLower(watermill.NewULID())}
+	return &service{wiring: w, db: db, topic: clients.NewName()}
 }
 
 // start runs an instance of the service.
@@ -169,7 +169,7 @@ func (s *service) inFront(t *testing.T) []message.HandlerMiddleware {
 		return []message.HandlerMiddleware{inbox.FailuresOnly(nil)}
 	}
 
-	poisonQueue, err := middleware.PoisonQueue(s, "poison")
+	poisonQueue, err := middleware.PoisonQueue(&s.poisonTopic, "poison")
 	require.OK(t, err)
 
 	retry := middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}
@@ -207,15 +207,6 @@ func (s *service) countFailures(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// Publish and Close make the service its own poison topic.
-func (s *service) Publish(string, ...*message.Message) error {
-	s.poisoned.Add(1)
-
-	return nil
-}
-
-func (*service) Close() error { return nil }
-
 func (s *service) publishEvents(t *testing.T, pub message.Publisher) {
 	t.Helper()
 
@@ -238,13 +229,13 @@ func (s *service) result(t *testing.T, callCanSucceed bool) string {
 	isBlocked := func() bool { return !callCanSucceed && s.failedDeliveries.Load() >= endless }
 
 	require.Eventually(t, "the end of the run", func() bool {
-		return isBlocked() || len(s.db.Effects(t))+int(s.poisoned.Load()) >= len(events) && s.hasSettled(callCanSucceed)
+		return isBlocked() || len(s.db.Effects(t))+s.poisonTopic.Calls() >= len(events) && s.hasSettled(callCanSucceed)
 	})
 
 	switch {
 	case isBlocked():
 		return blocked
-	case s.poisoned.Load() > 0:
+	case s.poisonTopic.Calls() > 0:
 		return poisoned
 	case callCanSucceed && s.successes.Load() == 0:
 		return lost

@@ -6,13 +6,11 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill"
-	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
-	"github.com/redis/go-redis/v9"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -83,38 +81,16 @@ func TestAFinishedHandlerCommitsIfNoRedeliveryIsCertain(t *testing.T) {
 }
 
 func fillKafkaTopic(t *testing.T, s *service) (subscribe func() message.Subscriber) {
-	brokers := []string{servers.Addr(t, "kafka")}
+	s.publishEvents(t, clients.KafkaPublisher(t))
 
-	pub, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: brokers}, watermill.NopLogger{})
-	running.CloseLater(t, pub, err)
-	s.publishEvents(t, pub)
-
-	return func() message.Subscriber {
-		client := wmkafka.DefaultSaramaSubscriberConfig()
-		client.Consumer.Offsets.Initial = sarama.OffsetOldest
-
-		sub, err := wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
-			Brokers: brokers, ConsumerGroup: s.topic, OverwriteSaramaConfig: client,
-		}, watermill.NopLogger{})
-		running.CloseLater(t, sub, err)
-
-		return sub
-	}
+	return func() message.Subscriber { return clients.KafkaSubscriber(t, s.topic, sarama.OffsetOldest) }
 }
 
 func fillRedisStream(t *testing.T, s *service) (subscribe func() message.Subscriber) {
-	connect := func() *redis.Client { return redis.NewClient(&redis.Options{Addr: servers.Addr(t, "redis")}) }
+	addr := servers.Addr(t, "redis")
+	s.publishEvents(t, clients.RedisPublisher(t, addr))
 
-	pub, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: connect()}, nil)
-	running.CloseLater(t, pub, err)
-	s.publishEvents(t, pub)
+	config := redisstream.SubscriberConfig{ConsumerGroup: "reminders", ClaimInterval: time.Second, MaxIdleTime: time.Second}
 
-	return func() message.Subscriber {
-		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{
-			Client: connect(), ConsumerGroup: "reminders", ClaimInterval: time.Second, MaxIdleTime: time.Second,
-		}, nil)
-		running.CloseLater(t, sub, err)
-
-		return sub
-	}
+	return func() message.Subscriber { return clients.RedisSubscriber(t, addr, config) }
 }
