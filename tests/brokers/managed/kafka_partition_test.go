@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -17,13 +18,13 @@ func TestKafkaPresetFollowsAResetOfOnePartition(t *testing.T) {
 	tp.commit(0, 1)
 
 	old := tp.subscriber()
-	subscribe(t, old, tp.name)
+	clients.Subscribe(t, old, tp.name)
 	tp.log.await(t, "ERROR", "kafka-missing-offset", "kafka_partition:1")
 	require.OK(t, old.Close())
 
 	tp.commit(1, 1)
 
-	messages := subscribe(t, tp.subscriber(), tp.name)
+	messages := clients.Subscribe(t, tp.subscriber(), tp.name)
 	received := make([]string, 2)
 
 	for i := range received {

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -24,18 +25,6 @@ func (tp *topic) configure(name, value string) {
 		require.OK(tp.t, err)
 
 		return slices.ContainsFunc(results[0].Configs, func(e sarama.ConfigEntry) bool { return e.Name == name && e.Value == value })
-	})
-}
-
-func (tp *topic) publishAt(partition int32, id string, at time.Time) {
-	tp.t.Helper()
-	require.Eventually(tp.t, "the record is published", func() bool {
-		_, _, err := tp.producer.SendMessage(&sarama.ProducerMessage{
-			Topic: tp.name, Partition: partition, Timestamp: at,
-			Headers: []sarama.RecordHeader{{Key: []byte(wmkafka.UUIDHeaderKey), Value: []byte(id)}},
-		})
-
-		return err == nil
 	})
 }
 
@@ -58,14 +47,13 @@ func TestKafkaPresetFollowsAResetOfItsGroup(t *testing.T) {
 	tp.publish(0, "new")
 
 	first := tp.subscriber()
-	requireNext(t, subscribe(t, first, tp.name), "new")
+	clients.RequireNext(t, clients.Subscribe(t, first, tp.name), "new")
 	require.OK(t, first.Close())
 
 	resetTo(now.Add(-2 * time.Hour).UnixMilli())
 
-	replayed := subscribe(t, tp.subscriber(kafka.WithPrefetch(1)), tp.name)
-	requireNext(t, replayed, "old")
-	requireNext(t, replayed, "new")
+	replayed := clients.Subscribe(t, tp.subscriber(kafka.WithPrefetch(1)), tp.name)
+	clients.RequireNext(t, replayed, "old", "new")
 }
 
 func TestKafkaPublisherSharesKeysWithJava(t *testing.T) {
@@ -74,7 +62,7 @@ func TestKafkaPublisherSharesKeysWithJava(t *testing.T) {
 	const partitions = 5
 
 	tp := sharedTopic(t, partitions)
-	messages := subscribe(t, tp.subscriber(), tp.name)
+	messages := clients.Subscribe(t, tp.subscriber(), tp.name)
 	byID := kafka.WithOrderingKey(func(msg *message.Message) string { return msg.UUID })
 	murmur2 := kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.Partitioner = sarama.NewMurmur2Partitioner })
 
@@ -110,7 +98,7 @@ func TestKafkaPublisherSendsALargeRecordWithARaisedLimit(t *testing.T) {
 
 	raised := tp.publisher(kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.MaxMessageBytes = 3_000_000 }))
 	require.Eventually(t, "the record is published", func() bool { return raised.Publish(tp.name, large) == nil })
-	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "large")
+	clients.RequireNext(t, clients.Subscribe(t, tp.subscriber(), tp.name), "large")
 }
 
 // The test follows "Copied metadata" in docs/kafka.md.
@@ -118,7 +106,7 @@ func TestACopyWithoutTheRecordKeyGetsItsOrderingKey(t *testing.T) {
 	t.Parallel()
 
 	tp := sharedTopic(t, 1)
-	messages := subscribe(t, tp.subscriber(), tp.name)
+	messages := clients.Subscribe(t, tp.subscriber(), tp.name)
 	pub := tp.publisher(kafka.WithOrderingKey(func(msg *message.Message) string { return msg.UUID }))
 	send := func(msg *message.Message) *message.Message {
 		require.OK(t, pub.Publish(tp.name, msg))

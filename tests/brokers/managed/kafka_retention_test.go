@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -22,9 +23,7 @@ func TestKafkaRedeliversForItsRetentionPlusASegment(t *testing.T) {
 
 	const day = 24 * time.Hour
 
-	server := servers.NewKafka(t.TempDir())
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	server := servers.StartPrivate(t, servers.NewKafka(t.TempDir()))
 
 	tp := newTopic(t, server.Addr(), 2)
 	now := time.Now()
@@ -46,8 +45,7 @@ func TestKafkaRedeliversForItsRetentionPlusASegment(t *testing.T) {
 	})
 
 	for retention, want := range map[time.Duration]int{8 * day: 2, 30 * day: 1} {
-		db := testdb.Open(t, testdb.PQ)
-		db.EffectsTable(t)
+		db := testdb.OpenWithEffects(t, testdb.PQ)
 		s := fixture.New(t, db, fixture.Consumer("billing"))
 		charge := func(id string) {
 			require.OK(t, s.Handle(id, func(ctx context.Context) error { return s.Write(ctx, id) }))
@@ -58,9 +56,9 @@ func TestKafkaRedeliversForItsRetentionPlusASegment(t *testing.T) {
 		_, err := s.Inbox.Purge(t.Context(), retention)
 		require.OK(t, err)
 
-		tp.group = uniqueName()
+		tp.group = clients.NewName()
 		sub := tp.subscriber()
-		messages := subscribe(t, sub, tp.name)
+		messages := clients.Subscribe(t, sub, tp.name)
 
 		for range 3 {
 			msg := require.Await(t, "a remaining record", messages)

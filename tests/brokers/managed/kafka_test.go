@@ -12,7 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -43,7 +45,7 @@ func newTopic(t *testing.T, addr string, partitions int32) *topic {
 	client, err := sarama.NewClient([]string{addr}, config)
 	require.OK(t, err)
 
-	tp := &topic{t: t, addr: addr, name: uniqueName(), group: uniqueName(), client: client, log: newLog(t)}
+	tp := &topic{t: t, addr: addr, name: clients.NewName(), group: clients.NewName(), client: client, log: newLog(t)}
 
 	tp.admin, err = sarama.NewClusterAdminFromClient(client)
 	require.OK(t, err)
@@ -72,16 +74,21 @@ func (tp *topic) publish(partition int32, ids ...string) {
 	tp.t.Helper()
 
 	for _, id := range ids {
-		require.Eventually(tp.t, "the record is published", func() bool {
-			_ = tp.client.RefreshMetadata(tp.name)
-			_, _, err := tp.producer.SendMessage(&sarama.ProducerMessage{
-				Topic: tp.name, Partition: partition,
-				Headers: []sarama.RecordHeader{{Key: []byte(wmkafka.UUIDHeaderKey), Value: []byte(id)}},
-			})
-
-			return err == nil
-		})
+		tp.publishAt(partition, id, time.Now())
 	}
+}
+
+func (tp *topic) publishAt(partition int32, id string, at time.Time) {
+	tp.t.Helper()
+	require.Eventually(tp.t, "the record is published", func() bool {
+		_ = tp.client.RefreshMetadata(tp.name)
+		_, _, err := tp.producer.SendMessage(&sarama.ProducerMessage{
+			Topic: tp.name, Partition: partition, Timestamp: at,
+			Headers: []sarama.RecordHeader{{Key: []byte(wmkafka.UUIDHeaderKey), Value: []byte(id)}},
+		})
+
+		return err == nil
+	})
 }
 
 // commit commits an offset as another kind of consumer does.
@@ -116,8 +123,7 @@ func (tp *topic) subscriber(opts ...kafka.SubscriberOption) *kafka.Subscriber {
 	opts = append([]kafka.SubscriberOption{kafka.WithPrefetch(16)}, opts...)
 
 	sub, err := kafka.NewDurableSubscriber(tp.addr, tp.group, append(opts, kafka.WithLogger(tp.log))...)
-	require.OK(tp.t, err)
-	tp.t.Cleanup(func() { require.OK(tp.t, sub.Close()) })
+	running.CloseLater(tp.t, sub, err)
 
 	return sub
 }
@@ -126,8 +132,7 @@ func (tp *topic) publisher(opts ...kafka.ClientOption) *kafka.Publisher {
 	tp.t.Helper()
 
 	pub, err := kafka.NewDurablePublisher(tp.addr, opts...)
-	require.OK(tp.t, err)
-	tp.t.Cleanup(func() { require.OK(tp.t, pub.Close()) })
+	running.CloseLater(tp.t, pub, err)
 
 	return pub
 }
@@ -140,7 +145,7 @@ func TestKafkaPresetWarnsOfAPartitionThatItsPredecessorNeverCommitted(t *testing
 	tp.publish(1, "history")
 	tp.commit(0, 1)
 
-	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "history")
+	clients.RequireNext(t, clients.Subscribe(t, tp.subscriber(), tp.name), "history")
 	tp.awaitCommitted(2, 0)
 	tp.log.await(t, "ERROR", "without a committed offset", "kafka_partition:1", "records:1")
 	require.Equal(t, "logged errors", len(tp.log.matching("ERROR")), 1)
@@ -152,7 +157,7 @@ func TestKafkaPresetNotesTheBacklogOfANewGroup(t *testing.T) {
 	tp := sharedTopic(t, 1)
 	tp.publish(0, "backlog")
 
-	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "backlog")
+	clients.RequireNext(t, clients.Subscribe(t, tp.subscriber(), tp.name), "backlog")
 	tp.log.await(t, "INFO", "without a committed offset", "records:1")
 	tp.log.requireNoErrors(t)
 }
@@ -162,7 +167,7 @@ func TestKafkaPresetLogsRecordsThatWereDeletedUnread(t *testing.T) {
 
 	tp := sharedTopic(t, 2)
 	first := tp.subscriber()
-	subscribe(t, first, tp.name)
+	clients.Subscribe(t, first, tp.name)
 	tp.awaitCommitted(0, 0) // although nothing was acked
 	tp.awaitCommitted(1, 0)
 	require.OK(t, first.Close())
@@ -171,27 +176,26 @@ func TestKafkaPresetLogsRecordsThatWereDeletedUnread(t *testing.T) {
 	tp.publish(1, "c")
 	require.OK(t, tp.admin.DeleteRecords(tp.name, map[int32]int64{0: 2, 1: 1}))
 
-	messages := subscribe(t, tp.subscriber(), tp.name)
-	requireNext(t, messages, "kept")
+	messages := clients.Subscribe(t, tp.subscriber(), tp.name)
+	clients.RequireNext(t, messages, "kept")
 	tp.log.await(t, "ERROR", "retention", "kafka_partition:0", "skipped_offsets:2")
 	tp.log.await(t, "ERROR", "retention", "kafka_partition:1", "skipped_offsets:1")
 	tp.awaitCommitted(1, 1) // so that the next start logs nothing
 
 	tp.configure("retention.ms", "-1")
 	tp.publish(0, "a", "b")
-	requireNext(t, messages, "a")
-	requireNext(t, messages, "b")
+	clients.RequireNext(t, messages, "a", "b")
 	tp.publish(1, "c")
-	requireNext(t, messages, "c")
+	clients.RequireNext(t, messages, "c")
 }
 
 func TestKafkaPresetLogsRecordsThatAreDeletedWhileItIsDisconnected(t *testing.T) {
 	t.Parallel()
 
 	tp, n := sharedTopic(t, 1), &network{}
-	messages := subscribe(t, tp.subscriber(through(n)), tp.name)
+	messages := clients.Subscribe(t, tp.subscriber(through(n)), tp.name)
 	tp.publish(0, "read")
-	requireNext(t, messages, "read")
+	clients.RequireNext(t, messages, "read")
 	tp.awaitCommitted(0, 1)
 
 	n.setDown(true)
@@ -199,7 +203,7 @@ func TestKafkaPresetLogsRecordsThatAreDeletedWhileItIsDisconnected(t *testing.T)
 	require.OK(t, tp.admin.DeleteRecords(tp.name, map[int32]int64{0: 3}))
 	n.setDown(false)
 
-	requireNext(t, messages, "kept")
+	clients.RequireNext(t, messages, "kept")
 	tp.log.await(t, "ERROR", "retention", "skipped_offsets:2")
 }
 
@@ -210,7 +214,7 @@ func TestKafkaPresetLogsAnOffsetBeyondTheEnd(t *testing.T) {
 	tp.publish(0, "m")
 	tp.commit(0, 1000)
 
-	requireNext(t, subscribe(t, tp.subscriber(), tp.name), "m")
+	clients.RequireNext(t, clients.Subscribe(t, tp.subscriber(), tp.name), "m")
 	tp.log.await(t, "ERROR", "beyond the end", "kafka_committed_offset:1000")
 }
 
@@ -218,12 +222,12 @@ func TestKafkaPresetReadsANewPartitionWithinAMinute(t *testing.T) {
 	t.Parallel()
 
 	tp := sharedTopic(t, 1)
-	messages := subscribe(t, tp.subscriber(), tp.name)
+	messages := clients.Subscribe(t, tp.subscriber(), tp.name)
 	tp.awaitCommitted(0, 0)
 
 	require.OK(t, tp.admin.CreatePartitions(tp.name, 2, nil, false))
 	tp.publish(1, "m")
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 	tp.log.requireNoErrors(t)
 }
 
@@ -232,22 +236,22 @@ func TestKafkaPresetsDoNotReplaceADeletedTopic(t *testing.T) {
 
 	tp := sharedTopic(t, 1)
 	sub, pub := tp.subscriber(), tp.publisher(kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.Retry.Max = 1 }))
-	messages := subscribe(t, sub, tp.name)
+	messages := clients.Subscribe(t, sub, tp.name)
 
 	require.OK(t, pub.Publish(tp.name, message.NewMessage("old", nil)))
-	requireNext(t, messages, "old")
+	clients.RequireNext(t, messages, "old")
 	tp.awaitCommitted(0, 1)
 
 	require.OK(t, tp.admin.DeleteTopic(tp.name))
-	awaitUnready(t, sub, "the topic was deleted")
+	clients.AwaitUnready(t, sub, "the topic was deleted")
 	require.ErrorNames(t, pub.Publish(tp.name, message.NewMessage("m", nil)), tp.name)
 	require.ErrorNames(t, pub.Publish(tp.name, message.NewMessage("m", nil)), "the topic was deleted")
 
 	tp.create(2) // fails if a preset has created it
 	require.Eventually(t, "publishing works", func() bool { return pub.Publish(tp.name, message.NewMessage("new", nil)) == nil })
-	requireNext(t, messages, "new")
+	clients.RequireNext(t, messages, "new")
 	tp.log.await(t, "ERROR", "deleted and created again")
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 }
 
 func TestKafkaPresetsRefuseATLSConfigurationThatIsNotEnabled(t *testing.T) {

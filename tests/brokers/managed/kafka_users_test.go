@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -45,11 +46,9 @@ func (tp *topic) revoke(operation sarama.AclOperation) {
 func TestKafkaUsersWithFewPermissions(t *testing.T) {
 	t.Parallel()
 
-	server := servers.NewKafka(t.TempDir())
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	server := servers.StartPrivate(t, servers.NewKafka(t.TempDir()))
 
-	read, written, missing := newTopic(t, server.Addr(), 1), newTopic(t, server.Addr(), 1), uniqueName()
+	read, written, missing := newTopic(t, server.Addr(), 1), newTopic(t, server.Addr(), 1), clients.NewName()
 	read.publish(0, "m")
 
 	read.allow(sarama.AclResourceTopic, read.name, sarama.AclOperationRead)
@@ -68,7 +67,7 @@ func TestKafkaUsersWithFewPermissions(t *testing.T) {
 
 	sub := read.subscriber()
 	require.OK(t, sub.SubscribeInitialize(read.name))
-	requireNext(t, subscribe(t, sub, read.name), "m")
+	clients.RequireNext(t, clients.Subscribe(t, sub, read.name), "m")
 	read.awaitCommitted(0, 1)
 	require.OK(t, sub.Ready(t.Context()))
 	read.log.requireNoErrors(t)
@@ -86,8 +85,8 @@ func TestKafkaUsersWithFewPermissions(t *testing.T) {
 
 	read.allow(sarama.AclResourceTopic, read.name, sarama.AclOperationDescribe)
 	read.revoke(sarama.AclOperationRead)
-	awaitUnready(t, sub, "not authorized")
+	clients.AwaitUnready(t, sub, "not authorized")
 
 	read.allow(sarama.AclResourceTopic, read.name, sarama.AclOperationRead)
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 }

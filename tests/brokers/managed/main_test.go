@@ -10,13 +10,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -27,40 +26,13 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
-var names atomic.Int64
-
-func uniqueName() string { return fmt.Sprintf("orders-%x-%d", time.Now().UnixNano(), names.Add(1)) }
-
-func subscribe(t *testing.T, sub message.Subscriber, topic string) <-chan *message.Message {
-	t.Helper()
-
-	messages, err := sub.Subscribe(context.Background(), topic)
-	require.OK(t, err)
-
-	return messages
-}
-
-// requireNext acks the next message, which must have this id.
-func requireNext(t *testing.T, messages <-chan *message.Message, id string) {
-	t.Helper()
-
-	msg := require.Await(t, "message "+id, messages)
-	require.Equal(t, "the next message", msg.UUID, id)
-	msg.Ack()
-}
-
-// log keeps each entry as a line with its level, message, error and fields.
-type log struct {
-	watermill.NopLogger
-
-	mu    sync.Mutex
-	lines []string
-}
+// log shows each entry as a line with its level, message, error and fields, including the fields' keys.
+type log struct{ fixture.Log }
 
 func newLog(t *testing.T) *log {
 	t.Helper()
 
-	l := &log{}
+	l := &log{fixture.NewLog()}
 
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -71,29 +43,19 @@ func newLog(t *testing.T) *log {
 	return l
 }
 
-func (l *log) Error(msg string, err error, fields watermill.LogFields) {
-	l.add(fmt.Sprint("ERROR ", msg, " ", err, " ", fields))
-}
-
-func (l *log) Info(msg string, fields watermill.LogFields) {
-	l.add(fmt.Sprint("INFO ", msg, " ", fields))
-}
-
-func (l *log) With(watermill.LogFields) watermill.LoggerAdapter { return l }
-
-func (l *log) add(line string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.lines = append(l.lines, line)
-}
-
 // matching returns the lines that contain all words.
 func (l *log) matching(words ...string) []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	var lines []string
 
-	return slices.DeleteFunc(slices.Clone(l.lines), func(line string) bool {
+	for _, entry := range l.Errors() {
+		lines = append(lines, fmt.Sprint("ERROR ", entry.Msg, " ", entry.Err, " ", entry.Fields))
+	}
+
+	for _, entry := range l.Captured()[watermill.InfoLogLevel] {
+		lines = append(lines, fmt.Sprint("INFO ", entry.Msg, " ", entry.Fields))
+	}
+
+	return slices.DeleteFunc(lines, func(line string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(line, word) })
 	})
 }
@@ -153,35 +115,15 @@ func frozenAddr(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-type readySubscriber interface {
-	message.Subscriber
-	Ready(ctx context.Context) error
-}
-
-func awaitReady(t *testing.T, sub readySubscriber) {
-	t.Helper()
-	require.Eventually(t, "the subscriber is ready", func() bool { return sub.Ready(t.Context()) == nil })
-}
-
-// awaitUnready waits until Ready names the cause.
-func awaitUnready(t *testing.T, sub readySubscriber, cause string) {
-	t.Helper()
-	require.Eventually(t, "Ready names "+cause, func() bool {
-		err := sub.Ready(t.Context())
-
-		return err != nil && strings.Contains(err.Error(), cause)
-	})
-}
-
 // requireReadyFollowsTheBroker takes a new subscriber, which dials through n, through its whole life.
-func requireReadyFollowsTheBroker(t *testing.T, sub readySubscriber, topic string, n *network, logged *log) {
+func requireReadyFollowsTheBroker(t *testing.T, sub clients.Subscriber, topic string, n *network, logged *log) {
 	t.Helper()
 	require.OK(t, sub.Ready(t.Context()))
 
 	n.setDown(true)
-	awaitUnready(t, sub, "the network is down")
+	clients.AwaitUnready(t, sub, "the network is down")
 	n.setDown(false)
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 
 	ctx, unsubscribe := context.WithCancel(t.Context())
 	defer unsubscribe()
@@ -192,15 +134,15 @@ func requireReadyFollowsTheBroker(t *testing.T, sub readySubscriber, topic strin
 	logged.requireNoErrors(t)
 
 	n.setDown(true)
-	awaitUnready(t, sub, "the network is down")
+	clients.AwaitUnready(t, sub, "the network is down")
 	logged.await(t, "ERROR", "lost its broker")
 
 	n.setDown(false)
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 	logged.await(t, "INFO", "regained its broker")
 
 	unsubscribe()
-	awaitUnready(t, sub, "ended")
+	clients.AwaitUnready(t, sub, "ended")
 	require.OK(t, sub.Close())
 	require.ErrorNames(t, sub.Ready(t.Context()), "closed")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -44,13 +45,8 @@ func TestMovingFromAQueueWithoutAnExchangeToThePresetAndToKafka(t *testing.T) {
 	db := testdb.OpenWithEffects(t, testdb.PQ)
 	r, tp := sharedRabbit(t), sharedTopic(t, 1)
 
-	pub, err := wmamqp.NewPublisher(wmamqp.NewDurableQueueConfig(r.url), r.log)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	sub, err := wmamqp.NewSubscriber(wmamqp.NewDurableQueueConfig(r.url), r.log)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	config := wmamqp.NewDurableQueueConfig(r.url)
+	pub, sub := clients.AMQPPublisher(t, config), clients.AMQPSubscriber(t, config)
 
 	stopQueue := startBilling(t, db, tp.name, sub)
 	stopPreset := startBilling(t, db, tp.name, r.subscriber(r.url, amqp.WithPrefetch(1)))
@@ -58,7 +54,7 @@ func TestMovingFromAQueueWithoutAnExchangeToThePresetAndToKafka(t *testing.T) {
 	publishAndAwait(t, db, r.publisher(r.url), tp.name, "queue", "preset")
 	stopQueue()
 
-	_, err = r.admin.QueueDelete(tp.name, false, false, false)
+	_, err := r.admin.QueueDelete(tp.name, false, false, false)
 	require.OK(t, err)
 
 	startBilling(t, db, tp.name, tp.subscriber(kafka.WithPrefetch(1)))

@@ -3,6 +3,7 @@ package managed_test
 import (
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -19,9 +20,9 @@ func TestTheBacklogShowsThatWatermillsSubscriberIsGone(t *testing.T) {
 	}
 
 	_, sub := r.withFixedQueue(r.queue)
-	orders := subscribe(t, sub, r.topic)
+	orders := clients.Subscribe(t, sub, r.topic)
 	r.publish("handled")
-	requireNext(t, orders, "handled")
+	clients.RequireNext(t, orders, "handled")
 	require.Equal(t, "the backlog with a subscriber", backlog(), 0)
 
 	require.OK(t, sub.Close())

@@ -6,7 +6,9 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -14,15 +16,13 @@ import (
 func TestMovingToANewRabbitMQQueue(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PQ)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PQ)
 	r := sharedRabbit(t)
 	r.provision(amqp091.Table{"x-message-ttl": 600_000})
 
 	start := func(consumer string, logged *log) (stop func()) {
 		sub, err := amqp.NewDurableSubscriber(r.url, consumer, amqp.WithLogger(logged), amqp.WithPrefetch(1))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		running.CloseLater(t, sub, err)
 
 		return startBilling(t, db, r.topic, sub)
 	}
@@ -59,11 +59,10 @@ func TestThePresetKeepsAFailingMessageOnlyInANewRabbitMQQueue(t *testing.T) {
 
 	logged := newLog(t)
 	moved, err := amqp.NewDurableSubscriber(r.url, "billing2", oneKey(), amqp.WithLogger(logged))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, moved.Close()) })
+	running.CloseLater(t, moved, err)
 
-	oldQueue := subscribe(t, r.subscriber(r.url, oneKey()), r.topic)
-	newQueue := subscribe(t, moved, r.topic)
+	oldQueue := clients.Subscribe(t, r.subscriber(r.url, oneKey()), r.topic)
+	newQueue := clients.Subscribe(t, moved, r.topic)
 
 	r.publish("failing")
 	r.publish("next")
@@ -73,10 +72,9 @@ func TestThePresetKeepsAFailingMessageOnlyInANewRabbitMQQueue(t *testing.T) {
 		require.Await(t, "an attempt in the new queue", newQueue).Nack()
 	}
 
-	requireNext(t, oldQueue, "next")
+	clients.RequireNext(t, oldQueue, "next")
 	r.log.await(t, "ERROR", "delivery limit")
 
-	requireNext(t, newQueue, "failing")
-	requireNext(t, newQueue, "next")
+	clients.RequireNext(t, newQueue, "failing", "next")
 	logged.requireNoErrors(t)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -20,13 +21,7 @@ func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 	config := wmamqp.NewDurablePubSubConfig(r.url, wmamqp.GenerateQueueNameTopicNameWithSuffix("billing"))
 	config.Publish.ConfirmDelivery = true
 
-	pub, err := wmamqp.NewPublisher(config, r.log)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	sub, err := wmamqp.NewSubscriber(config, r.log)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	pub, sub := clients.AMQPPublisher(t, config), clients.AMQPSubscriber(t, config)
 
 	fail := func(*message.Message) ([]*message.Message, error) { return nil, errors.New("a bad event") }
 	poison := func(publisher message.Publisher, id string) error {
@@ -43,7 +38,7 @@ func TestARabbitMQPoisonTopicNeedsAQueue(t *testing.T) {
 
 	require.OK(t, sub.SubscribeInitialize(r.topic))
 	require.OK(t, poison(pub, "kept"))
-	requireNext(t, subscribe(t, sub, r.topic), "kept")
+	clients.RequireNext(t, clients.Subscribe(t, sub, r.topic), "kept")
 }
 
 // The test follows the advice on watermill-amqp in docs/rabbitmq.md.
@@ -54,7 +49,7 @@ func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			r, poisonTopic := sharedRabbit(t), uniqueName()
+			r, poisonTopic := sharedRabbit(t), clients.NewName()
 			pub, sub := r.withFixedQueue(r.queue)
 
 			initializer := sub
@@ -64,7 +59,7 @@ func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
 
 			require.OK(t, initializer.SubscribeInitialize(poisonTopic))
 
-			orders := subscribe(t, sub, r.topic)
+			orders := clients.Subscribe(t, sub, r.topic)
 			require.OK(t, pub.Publish(r.topic, message.NewMessage("bad", nil)))
 
 			poisonQueue, err := middleware.PoisonQueue(pub, poisonTopic)
@@ -80,12 +75,12 @@ func TestAFixedQueueNameNeedsASecondSubscriberForThePoisonTopic(t *testing.T) {
 			require.OK(t, pub.Publish(r.topic, message.NewMessage("good", nil)))
 
 			if follows {
-				requireNext(t, subscribe(t, initializer, poisonTopic), "bad")
+				clients.RequireNext(t, clients.Subscribe(t, initializer, poisonTopic), "bad")
 			} else {
-				requireNext(t, orders, "bad")
+				clients.RequireNext(t, orders, "bad")
 			}
 
-			requireNext(t, orders, "good")
+			clients.RequireNext(t, orders, "good")
 		})
 	}
 }
@@ -97,13 +92,5 @@ func (r *rabbit) withFixedQueue(queue string) (*wmamqp.Publisher, *wmamqp.Subscr
 	config := wmamqp.NewDurablePubSubConfig(r.url, wmamqp.GenerateQueueNameConstant(queue))
 	config.Publish.ConfirmDelivery = true
 
-	pub, err := wmamqp.NewPublisher(config, r.log)
-	require.OK(r.t, err)
-	r.t.Cleanup(func() { require.OK(r.t, pub.Close()) })
-
-	sub, err := wmamqp.NewSubscriber(config, r.log)
-	require.OK(r.t, err)
-	r.t.Cleanup(func() { require.OK(r.t, sub.Close()) })
-
-	return pub, sub
+	return clients.AMQPPublisher(r.t, config), clients.AMQPSubscriber(r.t, config)
 }

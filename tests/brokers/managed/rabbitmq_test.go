@@ -13,7 +13,9 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -35,14 +37,9 @@ func sharedRabbit(t *testing.T) *rabbit {
 func newRabbit(t *testing.T, url string) *rabbit {
 	t.Helper()
 
-	conn, err := amqp091.Dial(url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, conn.Close()) })
+	conn, admin := clients.AMQP(t, url)
 
-	admin, err := conn.Channel()
-	require.OK(t, err)
-
-	topic := uniqueName()
+	topic := clients.NewName()
 
 	return &rabbit{t: t, url: url, topic: topic, queue: topic + "_billing", conn: conn, admin: admin, log: newLog(t)}
 }
@@ -69,8 +66,7 @@ func (r *rabbit) subscriber(url string, opts ...amqp.SubscriberOption) *amqp.Sub
 	opts = append([]amqp.SubscriberOption{amqp.WithPrefetch(16)}, opts...)
 
 	sub, err := amqp.NewDurableSubscriber(url, "billing", append(opts, amqp.WithLogger(r.log))...)
-	require.OK(r.t, err)
-	r.t.Cleanup(func() { require.OK(r.t, sub.Close()) })
+	running.CloseLater(r.t, sub, err)
 
 	return sub
 }
@@ -79,8 +75,7 @@ func (r *rabbit) publisher(url string, opts ...amqp.ClientOption) *amqp.Publishe
 	r.t.Helper()
 
 	pub, err := amqp.NewDurablePublisher(url, opts...)
-	require.OK(r.t, err)
-	r.t.Cleanup(func() { require.OK(r.t, pub.Close()) })
+	running.CloseLater(r.t, pub, err)
 
 	return pub
 }
@@ -157,7 +152,7 @@ func TestRabbitMQPresetUsesAnExistingQueue(t *testing.T) {
 
 			sub := r.subscriber(r.url, opts...)
 			require.OK(t, sub.SubscribeInitialize(r.topic))
-			requireNext(t, subscribe(t, sub, r.topic), "waiting")
+			clients.RequireNext(t, clients.Subscribe(t, sub, r.topic), "waiting")
 
 			if test.warning == "" {
 				r.log.requireNoErrors(t)
@@ -175,7 +170,7 @@ func TestRabbitMQPresetWarnsOfAnAutoDeleteQueue(t *testing.T) {
 	_, err := r.admin.QueueDeclare(r.queue, true, true, false, false, nil)
 	require.OK(t, err)
 
-	subscribe(t, r.subscriber(r.url), r.topic)
+	clients.Subscribe(t, r.subscriber(r.url), r.topic)
 	r.log.await(t, "ERROR", "auto-delete")
 }
 
@@ -188,7 +183,7 @@ func TestRabbitMQPresetRefusesAStreamAndAnExchangeThatFilters(t *testing.T) {
 	_, err := r.subscriber(r.url).Subscribe(t.Context(), r.topic)
 	require.ErrorNames(t, err, r.queue, "is a stream")
 
-	filtering := uniqueName()
+	filtering := clients.NewName()
 	require.OK(t, r.admin.ExchangeDeclare(filtering, "topic", true, false, false, false, nil))
 
 	_, err = r.subscriber(r.url).Subscribe(t.Context(), filtering)
@@ -202,9 +197,9 @@ func TestRabbitMQPresetsUseAnExchangeWithAnAlternateExchange(t *testing.T) {
 	r := sharedRabbit(t)
 	require.OK(t, r.admin.ExchangeDeclare(r.topic, "fanout", true, false, false, false, amqp091.Table{"alternate-exchange": "other"}))
 
-	messages := subscribe(t, r.subscriber(r.url), r.topic)
+	messages := clients.Subscribe(t, r.subscriber(r.url), r.topic)
 	r.publish("m")
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 }
 
 func TestRabbitMQPresetLogsAMessageThatAnExistingLimitDrops(t *testing.T) {
@@ -218,7 +213,7 @@ func TestRabbitMQPresetLogsAMessageThatAnExistingLimitDrops(t *testing.T) {
 			r.provision(amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 2})
 			r.publish("failing")
 
-			messages := subscribe(t, r.subscriber(r.url, opts...), r.topic)
+			messages := clients.Subscribe(t, r.subscriber(r.url, opts...), r.topic)
 
 			for range 3 {
 				msg := require.Await(t, "a delivery", messages)
@@ -228,10 +223,10 @@ func TestRabbitMQPresetLogsAMessageThatAnExistingLimitDrops(t *testing.T) {
 
 			r.log.await(t, "ERROR", "rabbitmq-delivery-limit")
 			r.publish("next")
-			requireNext(t, messages, "next")
+			clients.RequireNext(t, messages, "next")
 
 			r.publish("failing")
-			requireNext(t, messages, "failing")
+			clients.RequireNext(t, messages, "failing")
 		})
 	}
 }
@@ -244,10 +239,10 @@ func TestRabbitMQPresetRestoresAQueueThatWasDeletedDuringAnOutage(t *testing.T) 
 	r.provision(arguments)
 
 	sub := r.subscriber(r.url, amqp.WithClientConfig(func(c *amqp091.Config) { c.Dial = n.Dial }))
-	messages := subscribe(t, sub, r.topic)
+	messages := clients.Subscribe(t, sub, r.topic)
 
 	n.setDown(true)
-	awaitUnready(t, sub, "")
+	clients.AwaitUnready(t, sub, "")
 	r.publish("m")
 
 	_, err := r.admin.QueueDelete(r.queue, false, false, false)
@@ -255,11 +250,11 @@ func TestRabbitMQPresetRestoresAQueueThatWasDeletedDuringAnOutage(t *testing.T) 
 
 	n.setDown(false)
 	r.log.await(t, "ERROR", "Created the queue again")
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 	r.publish("next")
-	requireNext(t, messages, "next") // the earlier message is lost until it is republished
+	clients.RequireNext(t, messages, "next") // the earlier message is lost until it is republished
 	r.publish("m")
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 	r.provision(arguments) // fails unless the queue has its former arguments
 }
 
@@ -267,13 +262,13 @@ func TestRabbitMQPresetRestoresADeletedExchangeOrBinding(t *testing.T) {
 	t.Parallel()
 
 	r := sharedRabbit(t)
-	messages := subscribe(t, r.subscriber(r.urlWith(func(u *url.URL) { u.RawQuery = "heartbeat=2" })), r.topic)
+	messages := clients.Subscribe(t, r.subscriber(r.urlWith(func(u *url.URL) { u.RawQuery = "heartbeat=2" })), r.topic)
 	pub := r.publisher(r.url)
 
 	requireRestored := func(id string) {
 		t.Helper()
 		require.Eventually(t, "the queue is bound", func() bool { return pub.Publish(r.topic, message.NewMessage(id, nil)) == nil })
-		requireNext(t, messages, id)
+		clients.RequireNext(t, messages, id)
 	}
 
 	require.OK(t, r.admin.QueueUnbind(r.queue, "", r.topic, nil))
@@ -355,11 +350,11 @@ func TestRabbitMQPresetsSkipNodesThatDoNotAnswer(t *testing.T) {
 	frozen := r.urlWith(func(u *url.URL) { u.Host, u.RawQuery = frozenAddr(t), "connection_timeout=200" })
 	list, client := frozen+", "+r.url, amqp.WithClientConfig(func(c *amqp091.Config) { c.Dial = n.Dial })
 
-	messages, pub := subscribe(t, r.subscriber(list, client), r.topic), r.publisher(list, client)
+	messages, pub := clients.Subscribe(t, r.subscriber(list, client), r.topic), r.publisher(list, client)
 
 	n.setDown(false) // breaks the connections
 	require.Eventually(t, "publishing works", func() bool { return pub.Publish(r.topic, message.NewMessage("m", nil)) == nil })
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 
 	_, err := amqp.NewDurablePublisher(frozen + "," + frozen)
 	require.ErrorNames(t, err, "cannot connect", "no answer within 200ms")
@@ -400,14 +395,11 @@ func TestRabbitMQPublishersShareADialThatCloseEnds(t *testing.T) {
 
 	require.Await(t, "a dial", dials)
 
-	ended := make(chan error, 1)
+	ended := running.Go(func() error {
+		defer publishing.Wait()
 
-	go func() {
-		err := pub.Close()
-
-		publishing.Wait()
-		ended <- err
-	}()
+		return pub.Close()
+	})
 
 	require.OK(t, require.Await(t, "the end of Close and of all calls", ended))
 	require.Equal(t, "further dials", len(dials), 0)

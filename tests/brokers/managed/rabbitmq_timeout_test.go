@@ -13,6 +13,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -114,7 +115,7 @@ func (r *rabbit) requireOrderOutlastsTimeout(instances ...<-chan *message.Messag
 func (r *rabbit) orderedInstance(url string, opts ...amqp.SubscriberOption) <-chan *message.Message {
 	r.t.Helper()
 
-	return subscribe(r.t, r.subscriber(url, append(opts, oneKey())...), r.topic)
+	return clients.Subscribe(r.t, r.subscriber(url, append(opts, oneKey())...), r.topic)
 }
 
 func TestRabbitMQPresetKeepsTheOrderBeyondTheConsumerTimeout(t *testing.T) {
@@ -152,10 +153,9 @@ func TestAnOwnRabbitMQConfigurationKeepsTheOrderBeyondTheConsumerTimeout(t *test
 
 	instance := func() <-chan *message.Message {
 		sub, err := amqp.NewSubscriber(config, r.log, oneKey(), amqp.WithPrefetch(16))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		running.CloseLater(t, sub, err)
 
-		return subscribe(t, sub, r.topic)
+		return clients.Subscribe(t, sub, r.topic)
 	}
 
 	r.requireOrderOutlastsTimeout(instance(), instance())
@@ -169,7 +169,7 @@ func TestAHungOrderedRabbitMQPresetKeepsItsMessagesUntilItIsStopped(t *testing.T
 	r.provision(impatientQueue())
 
 	hung := r.subscriber(r.url, oneKey())
-	held, standby := subscribe(t, hung, r.topic), r.orderedInstance(r.url)
+	held, standby := clients.Subscribe(t, hung, r.topic), r.orderedInstance(r.url)
 
 	r.publish("first")
 	r.publish("second")
@@ -180,8 +180,7 @@ func TestAHungOrderedRabbitMQPresetKeepsItsMessagesUntilItIsStopped(t *testing.T
 
 	first.Nack() // Close would wait for the handler
 	require.OK(t, hung.Close())
-	requireNext(t, standby, "first")
-	requireNext(t, standby, "second")
+	clients.RequireNext(t, standby, "first", "second")
 }
 
 func TestAnUnorderedRabbitMQPresetKeepsTheConsumerTimeout(t *testing.T) {
@@ -194,11 +193,11 @@ func TestAnUnorderedRabbitMQPresetKeepsTheConsumerTimeout(t *testing.T) {
 
 	r.provision(impatientQueue())
 
-	messages := subscribe(t, r.subscriber(r.url), r.topic)
+	messages := clients.Subscribe(t, r.subscriber(r.url), r.topic)
 	r.publish("m")
 
 	hanging := require.Await(t, "the message", messages)
 	require.Await(t, "its cancellation", hanging.Context().Done())
 	hanging.Nack()
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -30,7 +31,7 @@ const definitions = `{
 		{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"},
 		{"user": "guest", "vhost": "quorum", "configure": ".*", "write": ".*", "read": ".*"},
 		{"user": "consumer", "vhost": "/", "configure": "^$", "write": "^$", "read": "_billing$"},
-		{"user": "producer", "vhost": "/", "configure": "^$", "write": "^orders[^_]*$", "read": "^$"},
+		{"user": "producer", "vhost": "/", "configure": "^$", "write": "^orders_[^_]*$", "read": "^$"},
 		{"user": "readwrite", "vhost": "/", "configure": "^$", "write": ".*", "read": ".*"},
 		{"user": "queueowner", "vhost": "/", "configure": "_billing$", "write": "^$", "read": "_billing$"},
 		{"user": "creator", "vhost": "/", "configure": "^orders", "write": "_billing$", "read": "^orders"}
@@ -49,8 +50,7 @@ func TestRabbitMQUsersWithFewPermissions(t *testing.T) {
 
 	server := servers.NewRabbitMQ(t.TempDir())
 	server.Config = "load_definitions = " + file
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	servers.StartPrivate(t, server)
 
 	for name, test := range map[string]func(*testing.T, *rabbit){
 		"use what exists":              usersUseWhatExists,
@@ -75,9 +75,9 @@ func usersUseWhatExists(t *testing.T, r *rabbit) {
 		sub := r.subscriber(r.urlOf(consumer))
 		require.OK(t, sub.SubscribeInitialize(r.topic))
 
-		messages := subscribe(t, sub, r.topic)
+		messages := clients.Subscribe(t, sub, r.topic)
 		require.OK(t, r.publisher(r.urlOf(producer)).Publish(r.topic, message.NewMessage(producer, nil)))
-		requireNext(t, messages, producer)
+		clients.RequireNext(t, messages, producer)
 		require.OK(t, sub.Ready(t.Context()))
 		require.OK(t, sub.Close())
 	}
@@ -99,14 +99,14 @@ func usersLearnWhatIsMissing(t *testing.T, r *rabbit) {
 	_, err = owner.Subscribe(t.Context(), r.topic)
 	require.ErrorNames(t, err, r.queue, "may not bind")
 
-	subscribe(t, owner, r.topic) // the queue exists now, and may have been bound
+	clients.Subscribe(t, owner, r.topic) // the queue exists now, and may have been bound
 	r.log.await(t, "ERROR", "may not bind")
 }
 
 func usersCreateWithTheListedPermissions(t *testing.T, r *rabbit) {
-	messages := subscribe(t, r.subscriber(r.urlOf("creator")), r.topic)
+	messages := clients.Subscribe(t, r.subscriber(r.urlOf("creator")), r.topic)
 	r.publish("m")
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 	r.log.requireNoErrors(t)
 }
 
@@ -114,16 +114,16 @@ func usersWaitForADeletedExchange(t *testing.T, r *rabbit) {
 	r.provision(nil)
 
 	sub := r.subscriber(r.urlOf("readwrite"))
-	messages := subscribe(t, sub, r.topic)
+	messages := clients.Subscribe(t, sub, r.topic)
 
 	require.OK(t, r.admin.ExchangeDelete(r.topic, false, false))
-	awaitUnready(t, sub, "does not exist")
+	clients.AwaitUnready(t, sub, "does not exist")
 	r.log.await(t, "ERROR", "does not exist")
 
 	require.OK(t, r.admin.ExchangeDeclare(r.topic, "fanout", true, false, false, false, nil))
-	awaitReady(t, sub)
+	clients.AwaitReady(t, sub)
 	r.publish("m")
-	requireNext(t, messages, "m")
+	clients.RequireNext(t, messages, "m")
 }
 
 // The user cannot read the queue's type.
@@ -139,7 +139,7 @@ func usersOrderAClassicQueue(t *testing.T, r *rabbit) {
 	for _, user := range []string{"consumer", "creator"} { // only the second user can read the queue's type
 		sub := r.subscriber(r.urlOf(user), oneKey())
 		r.publish(user)
-		requireNext(t, subscribe(t, sub, r.topic), user)
+		clients.RequireNext(t, clients.Subscribe(t, sub, r.topic), user)
 		require.OK(t, sub.Close())
 	}
 
@@ -150,7 +150,7 @@ func theDefaultQueueTypeIsAccepted(t *testing.T, r *rabbit) {
 	r = newRabbit(t, r.url+"quorum")
 	r.provision(nil) // as Watermill's subscriber does
 	r.publish("m")
-	requireNext(t, subscribe(t, r.subscriber(r.url), r.topic), "m")
+	clients.RequireNext(t, clients.Subscribe(t, r.subscriber(r.url), r.topic), "m")
 
 	if !r.isVersion3() {
 		r.log.await(t, "ERROR", "after 20 redeliveries")
