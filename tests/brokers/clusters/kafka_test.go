@@ -82,8 +82,7 @@ func (c kafkaCluster) client(t *testing.T) sarama.Client {
 	t.Helper()
 
 	client, err := sarama.NewClient(c.addrs, sarama.NewConfig())
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, client.Close()) })
+	running.CloseLater(t, client, err)
 
 	return client
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -33,8 +34,7 @@ func TestNATSClusterElectsALeaderDuringSubscribe(t *testing.T) {
 	require.OK(t, err)
 
 	closing := func(sub *nats.Subscriber, err error) *nats.Subscriber {
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		running.CloseLater(t, sub, err)
 
 		return sub
 	}

@@ -19,12 +19,10 @@ func TestNATSClusterElectionPoisonsNoCommittedEvent(t *testing.T) {
 	url, _ := c.addresses()
 
 	sub, err := nats.NewDurableSubscriber(url, "mailing")
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	pub, err := nats.NewDurablePublisher(url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	running.CloseLater(t, pub, err)
 
 	arrived := running.Collect(t, sub, "receipts")
 	leader := c.awaitLeaderOf(t, "receipts")

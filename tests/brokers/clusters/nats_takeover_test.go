@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // replaceWatermill runs several takeovers, because the outcome depends on which nodes answer first.
@@ -50,8 +51,7 @@ func (c *natsCluster) replaceWatermill(t *testing.T) {
 				}
 
 				sub, err := nats.NewDurableSubscriber(node.Addr(), "billing", opts...)
-				require.OK(t, err)
-				t.Cleanup(func() { require.OK(t, sub.Close()) })
+				running.CloseLater(t, sub, err)
 
 				messages, err := sub.Subscribe(t.Context(), topic)
 				require.OK(t, err)

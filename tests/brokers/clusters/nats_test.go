@@ -14,6 +14,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -99,7 +100,7 @@ func (c *natsCluster) addresses() (url string, inOrder nats.ClientOption) {
 func (c *natsCluster) requireWorking(t *testing.T) {
 	t.Helper()
 	c.events.requireFlowing(t)
-	require.Eventually(t, "the subscriber is ready", func() bool { return c.sub.Ready(t.Context()) == nil })
+	clients.AwaitReady(t, c.sub)
 }
 
 // awaitLeaderOf returns the stream's leader once all replicas are current.
@@ -146,8 +147,7 @@ func (c *natsCluster) takeOver(t *testing.T) {
 	require.OK(t, err)
 
 	sub, err := nats.NewDurableSubscriber(c.nodes[2].Addr(), "ledger")
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	_, err = sub.Subscribe(t.Context(), "payments.made")
 	require.ErrorNames(t, err, "payments.refunded", "start sequence 2")
@@ -229,11 +229,7 @@ func (c *natsCluster) loseQuorum(t *testing.T) {
 		require.OK(t, n.Kill())
 	}
 
-	require.Eventually(t, "the subscriber misses its consumer", func() bool {
-		err := c.sub.Ready(t.Context())
-
-		return err != nil && strings.Contains(err.Error(), "looking up consumer")
-	})
+	clients.AwaitUnready(t, c.sub, "looking up consumer")
 
 	for _, n := range c.nodes[:2] {
 		require.OK(t, n.Start(t.Context()))
