@@ -3,8 +3,6 @@ package stored_test
 import (
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -19,33 +17,26 @@ func TestBacklog(t *testing.T) {
 		before.close(t)
 
 		ib := another(t, db).New(t)
-		after := startBacklog(t, ib)
+		after := start(t, ib)
 
 		for range 3 {
 			msg := after.next(t)
-			_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })(msg)
-			require.OK(t, err)
+			require.OK(t, writeInMiddleware(ib, db, msg))
 			msg.Ack()
 		}
 
-		awaitFinished(t, db, "e1", "e2", "e3")
-		db.RequireOnce(t, "e1", "e2", "e3")
+		awaitOnce(t, db, "e1", "e2", "e3")
 	}))
 
 	testdb.ForEachDialect(t, "waits while nothing is stored, and can be closed", pollingOften(func(t *testing.T, db *testdb.DB) {
-		p := startBacklog(t, db.New(t))
+		p := start(t, db.New(t))
 		require.OK(t, closeAsync(t, p.subscriber))
-
-		if msg := require.Await(t, "the end of the messages", p.messages); msg != nil {
-			t.Errorf("got message %q", msg.UUID)
-		}
+		requireEnd(t, p.messages)
 	}))
 }
 
 func TestForget(t *testing.T) {
 	t.Parallel()
-
-	event := func(id string) inbox.Event { return inbox.Event{Consumer: billing, Source: orders, ID: id} }
 
 	testdb.ForEachDialect(t, "removes a stored message, and its next delivery is a new event", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
@@ -53,43 +44,30 @@ func TestForget(t *testing.T) {
 		p.next(t).Nack()
 		awaitRelease(t, db, "e1")
 
-		known, err := p.Forget(t.Context(), event("e1"))
-		require.OK(t, err)
-		require.Equal(t, "known", known, true)
+		require.Equal(t, "known", p.forget(t, "e1"), true)
 		requireRecorded(t, db, 0)
 		require.Equal(t, "messages", unfinished(t, db), 0)
 
-		known, err = p.Forget(t.Context(), event("e1"))
-		require.OK(t, err)
-		require.Equal(t, "known", known, false)
+		require.Equal(t, "known", p.forget(t, "e1"), false)
 
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.Equal(t, "attempts", stored(t, db, "e1").attempts, 1)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, msg)
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "ends the lease of a worker", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
-		p.store(t, "e1")
-
-		msg := p.next(t)
-		_, err := p.Forget(t.Context(), event("e1"))
-		require.OK(t, err)
+		msg := p.receive(t, "e1")
+		p.forget(t, "e1")
 		requireLost(t, msg)
 		require.ErrorIs(t, write(db, msg, nil), inbox.ErrLeaseLost)
 
 		p.store(t, "e1") // again, while a handler still has the old message
 		again := p.next(t)
 		msg.Ack()
-		require.OK(t, write(db, again, nil))
-		again.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, again)
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "makes the next message of an ordering key due", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -98,11 +76,8 @@ func TestForget(t *testing.T) {
 		p.next(t).Nack()
 		awaitRelease(t, db, "k1")
 
-		for _, id := range []string{"k1", "k3"} {
-			_, err := p.Forget(t.Context(), event(id))
-			require.OK(t, err)
-		}
-
+		p.forget(t, "k1")
+		p.forget(t, "k3")
 		p.requireDispatched(t, "k2")
 		p.store(t, "k4")
 		p.requireDispatched(t, "k4")
@@ -116,9 +91,7 @@ func TestForget(t *testing.T) {
 			p.requireDispatched(t, "e1")
 			awaitFinished(t, db, "e1")
 
-			known, err := p.Forget(t.Context(), event("e1"))
-			require.OK(t, err)
-			require.Equal(t, "known", known, true)
+			require.Equal(t, "known", p.forget(t, "e1"), true)
 		}
 	}))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // broker is a subscriber that only delivers what the test sends. It never redelivers by itself. The test sees the ack
@@ -91,6 +92,22 @@ func (b *broker) send(t testing.TB, topic string, messages ...*message.Message) 
 	}
 }
 
+// deliver sends all messages, and then requires their acks.
+func (b *broker) deliver(t testing.TB, topic string, messages ...*message.Message) {
+	t.Helper()
+	b.send(t, topic, messages...)
+	requireAcked(t, messages...)
+}
+
+// store returns when the events are stored, one after the other.
+func (b *broker) store(t testing.TB, ids ...string) {
+	t.Helper()
+
+	for _, id := range ids {
+		b.deliver(t, orders, delivery(id))
+	}
+}
+
 // awaitTaken returns when subscribers have received this many messages in total.
 func (b *broker) awaitTaken(t testing.TB, n int) {
 	t.Helper()
@@ -129,7 +146,7 @@ func requireAcked(t testing.TB, messages ...*message.Message) {
 	t.Helper()
 
 	for _, msg := range messages {
-		require.Equal(t, "message "+msg.UUID+" is acked", answer(t, msg), true)
+		require.Equal(t, "message "+msg.UUID+" is acked", running.AwaitAnswer(t, msg), true)
 	}
 }
 
@@ -137,26 +154,8 @@ func requireNacked(t testing.TB, messages ...*message.Message) {
 	t.Helper()
 
 	for _, msg := range messages {
-		require.Equal(t, "message "+msg.UUID+" is acked", answer(t, msg), false)
+		require.Equal(t, "message "+msg.UUID+" is acked", running.AwaitAnswer(t, msg), false)
 	}
-}
-
-func answer(t testing.TB, msg *message.Message) (acked bool) {
-	t.Helper()
-
-	select {
-	case <-msg.Acked():
-		return true
-	case <-msg.Nacked():
-		return false
-	case <-time.After(require.Patience):
-		t.Fatalf("waited %s for an ack or nack of message %q", require.Patience, msg.UUID)
-		panic("unreachable")
-	}
-}
-
-func isAnswered(msg *message.Message) bool {
-	return isClosed(msg.Acked()) || isClosed(msg.Nacked())
 }
 
 func isClosed[T any](ch <-chan T) bool {

@@ -83,15 +83,7 @@ func TestChurn(t *testing.T) {
 	testdb.ForEachDialect(t, "effects happen once and in order while processes start, stop and die", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const keys, each = 4, 6
 
-		var ids []string
-
-		for i := range each {
-			for key := range keys {
-				ids = append(ids, fmt.Sprintf("%c%d", 'a'+key, i+1))
-			}
-		}
-
-		ids = append(ids, "1", "2", "3", "4", "5", "6") // without an ordering key
+		ids := append(interleaved(keys, each), "1", "2", "3", "4", "5", "6") // without an ordering key
 
 		options := []inbox.SubscriberOption{byLetters, retryAtOnce, safeLease, inbox.WithConcurrency(4), inbox.WithMaxAttempts(1000)}
 		c := &churn{db: db, done: make(map[string][]string)}

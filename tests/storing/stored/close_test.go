@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -17,13 +18,10 @@ import (
 func (p *process) startClosing(t testing.TB) (closed <-chan error) {
 	t.Helper()
 
-	done := make(chan error, 1)
-
-	go func() { done <- p.subscriber.Close() }()
-
+	closed = running.Go(p.subscriber.Close)
 	require.Await(t, "the broker to be closed", p.broker.closed)
 
-	return done
+	return closed
 }
 
 func TestClose(t *testing.T) {
@@ -87,9 +85,7 @@ func TestClose(t *testing.T) {
 
 	testdb.ForEachDialect(t, "renews the leases of handlers that it waits for", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), safeLease)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		closed := p.startClosing(t)
 		r := stored(t, db, "e1")
 
@@ -98,8 +94,7 @@ func TestClose(t *testing.T) {
 			r = awaitRow(t, db, "e1", "the lease is renewed", func(r row) bool { return r.due.After(before) })
 		}
 
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
+		writeAndAck(t, db, msg)
 		require.OK(t, require.Await(t, "the subscriber to close", closed))
 		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
 	}))
@@ -109,9 +104,9 @@ func TestClose(t *testing.T) {
 		awaitHeld, release := holdStores(t, db)
 
 		sent := deliveries(numbered("e", 4)...)
-		p.broker.send(t, orders, sent[0])
+		p.send(t, orders, sent[0])
 		awaitHeld()
-		p.broker.send(t, orders, sent[1:]...)
+		p.send(t, orders, sent[1:]...)
 
 		closed := p.startClosing(t)
 		release()
@@ -126,10 +121,7 @@ func TestClose(t *testing.T) {
 	testdb.ForEachDialect(t, "closes the channel of messages, and later calls of Subscribe fail", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		require.OK(t, closeAsync(t, p.subscriber))
-
-		if msg := require.Await(t, "the end of the messages", p.messages); msg != nil {
-			t.Errorf("got message %q", msg.UUID)
-		}
+		requireEnd(t, p.messages)
 
 		_, err := p.subscriber.Subscribe(t.Context(), orders)
 		require.ErrorNames(t, err, "closed")
@@ -137,9 +129,7 @@ func TestClose(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "returns if there are no subscriptions", pollingOften(func(t *testing.T, db *testdb.DB) {
-		b := newBroker()
-		sub, err := db.New(t).Subscriber(billing, b)
-		require.OK(t, err)
+		sub, b := newSubscriber(t, db.New(t), billing)
 		require.OK(t, closeAsync(t, sub))
 		require.Equal(t, "broker is closed", isClosed(b.closed), true)
 	}))
@@ -150,19 +140,13 @@ func TestClose(t *testing.T) {
 		refunds, err := p.subscriber.Subscribe(ctx, "refunds")
 		require.OK(t, err)
 
-		sent := delivery("e1")
-		p.broker.send(t, "refunds", sent)
-		requireAcked(t, sent)
+		p.deliver(t, "refunds", delivery("e1"))
 
 		msg := nextOf(t, refunds)
 		cancel()
 		require.OK(t, msg.Context().Err())
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-
-		if msg := require.Await(t, "the end of the messages", refunds); msg != nil {
-			t.Errorf("got message %q", msg.UUID)
-		}
+		writeAndAck(t, db, msg)
+		requireEnd(t, refunds)
 
 		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
 		p.store(t, "e2")
@@ -174,9 +158,7 @@ func TestClose(t *testing.T) {
 		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace = 100 * time.Millisecond })
 
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		closed := p.startClosing(t)
 		require.Await(t, "the end of the message's context", msg.Context().Done())
 		msg.Nack()
@@ -186,7 +168,7 @@ func TestClose(t *testing.T) {
 		require.Equal(t, "attempts", r.attempts, 0)
 		require.Equal(t, "dead", r.dead, false)
 
-		heir := startBacklog(t, another(t, db).New(t), inbox.WithMaxAttempts(1))
+		heir := start(t, another(t, db).New(t), inbox.WithMaxAttempts(1))
 		heir.requireDispatched(t, "e1")
 	}))
 
@@ -195,36 +177,26 @@ func TestClose(t *testing.T) {
 	) {
 		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = 4*time.Second, 5*time.Second })
 
-		b := endless{make(chan *message.Message)}
+		endless := make(chan *message.Message)
+		b := running.SubscriberFunc(func(context.Context, string) (<-chan *message.Message, error) { return endless, nil })
 		sub, err := db.New(t).Subscriber(billing, b)
 		require.OK(t, err)
 
 		messages := subscribe(t, sub, orders)
 		sent := delivery("e1")
-		b.messages <- sent
+		endless <- sent
 
 		requireAcked(t, sent)
 		nextOf(t, messages).Ack()
 		awaitFinished(t, db, "e1")
 
-		closed := make(chan error, 1)
-
-		go func() { closed <- sub.Close() }()
+		closed := running.Go(sub.Close)
 
 		late := delivery("e2")
-		b.messages <- late
+		endless <- late
 
 		requireAcked(t, late)
 		require.OK(t, require.Await(t, "the subscriber to close", closed))
 		stored(t, db, "e2")
 	})
 }
-
-// endless is a broker's subscriber that keeps its channel open after Close.
-type endless struct{ messages chan *message.Message }
-
-func (b endless) Subscribe(context.Context, string) (<-chan *message.Message, error) {
-	return b.messages, nil
-}
-
-func (endless) Close() error { return nil }

@@ -34,8 +34,7 @@ func TestCounting(t *testing.T) {
 		before := readFrom(t, db)
 		pool := another(t, db)
 
-		stats, err := pool.New(t).Stats(t.Context())
-		require.OK(t, err)
+		stats := statsOf(t, pool.New(t))
 		require.OK(t, pool.Close())
 		require.Equal(t, "number of consumers", len(stats.Consumers), 2)
 

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -17,13 +17,11 @@ func (p *process) die(t testing.TB, db *testdb.DB, ids ...string) {
 	t.Helper()
 
 	for range ids {
-		msg := p.next(t)
-		require.ErrorIs(t, write(db, msg, errBroken), errBroken)
-		msg.Nack()
+		p.failNext(t, db, errBroken)
 	}
 
 	for _, id := range ids {
-		awaitRow(t, db, id, id+" is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, id)
 	}
 }
 
@@ -44,19 +42,14 @@ func TestDeadLetters(t *testing.T) {
 		sent.Metadata = message.Metadata{"event_source": "shop\x00", "event_type": "OrderPlaced", "k": "\xff"}
 		begin := time.Now().Add(-time.Second)
 
-		p.broker.send(t, orders, sent)
-		requireAcked(t, sent)
+		p.deliver(t, orders, sent)
 
 		for range 3 {
-			dead := testdb.Dead(t, p)
-			require.Equal(t, "dead letters", len(dead), 0)
-
-			msg := p.next(t)
-			require.ErrorIs(t, write(db, msg, errBroken), errBroken)
-			msg.Nack()
+			require.Equal(t, "dead letters", len(testdb.Dead(t, p)), 0)
+			p.failNext(t, db, errBroken)
 		}
 
-		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, "e1")
 
 		dead := testdb.Dead(t, p)
 		require.Equal(t, "dead letters", len(dead), 1)
@@ -130,7 +123,7 @@ func TestDeadLetters(t *testing.T) {
 				msg.Nack()
 			}
 
-			awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+			awaitDead(t, db, "e1")
 
 			dead := testdb.Dead(t, p)
 
@@ -141,13 +134,9 @@ func TestDeadLetters(t *testing.T) {
 		}
 
 		msg := p.next(t)
-		n, err := p.Requeue(t.Context(), inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: "e1"}))
-		require.OK(t, err)
-		require.Equal(t, "requeued while it is handled", n, 0)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		requireChanged(t, 0, p.Requeue, "e1") // while it is handled
+		writeAndAck(t, db, msg)
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "that another process has requeued are dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -162,13 +151,10 @@ func TestDeadLetters(t *testing.T) {
 		require.Equal(t, "requeued", n, 3)
 
 		for range dead {
-			msg := p.next(t)
-			require.OK(t, write(db, msg, nil))
-			msg.Ack()
+			writeAndAck(t, db, p.next(t))
 		}
 
-		awaitFinished(t, db, "e1", "e2", "e3")
-		db.RequireOnce(t, "e1", "e2", "e3")
+		awaitOnce(t, db, "e1", "e2", "e3")
 	}))
 
 	testdb.ForEachDialect(t, "that are discarded are removed, and deliveries of their events are duplicates", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -189,21 +175,16 @@ func TestDeadLetters(t *testing.T) {
 		msg := p.next(t)
 		require.Equal(t, "message", msg.UUID, "e3")
 
-		n, err = p.Discard(t.Context(), dead[0].Key, inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: "e3"}))
+		n, err = p.Discard(t.Context(), dead[0].Key, eventKey("e3"))
 		require.OK(t, err)
 		require.Equal(t, "discarded of what is not dead", n, 0)
 
-		for _, decide := range []func() (int64, error){
-			func() (int64, error) { return p.Discard(t.Context()) }, func() (int64, error) { return p.Requeue(t.Context()) },
-		} {
-			n, err := decide()
-			require.OK(t, err)
-			require.Equal(t, "number without keys", n, 0)
-		}
+		requireChanged(t, 0, p.Discard) // without keys
+		requireChanged(t, 0, p.Requeue)
 	}))
 
 	testdb.ForEachDialect(t, "are also messages whose attempts never end, for example because they kill the process", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		var calls told
 
 		p := start(t, db.New(t), inbox.WithMaxAttempts(3))
@@ -219,12 +200,10 @@ func TestDeadLetters(t *testing.T) {
 
 		alone := start(t, another(t, db).New(t), inbox.WithMaxAttempts(3))
 		alone.next(t) // the extra attempt of a suspect, whose lease is lost too
-		steal(t, db, "e1", time.Hour)
-		alone.close(t)
-		setDue(t, db, "e1", -time.Second)
+		alone.crash(t, db, "e1")
 
 		heir := start(t, another(t, db).New(t, inbox.WithLogger(logger), inbox.WithHooks(calls.hooks())), inbox.WithMaxAttempts(3))
-		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, "e1")
 		heir.store(t, "e2")
 		heir.requireDispatched(t, "e2")
 
@@ -240,7 +219,7 @@ func TestDeadLetters(t *testing.T) {
 		requireLogged(t, logger, "dead letter", "e1")
 
 		var died int
-		for _, call := range calls.take() {
+		for _, call := range calls.Take() {
 			if len(call) > 4 && call[:4] == "dead" {
 				died++
 			}
@@ -257,7 +236,7 @@ func TestDeadLetters(t *testing.T) {
 		overwrite(t, db, "0163") // this version's format, but truncated
 
 		heir := start(t, another(t, db).New(t))
-		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, "e1")
 		heir.store(t, "e2")
 		heir.requireDispatched(t, "e2")
 

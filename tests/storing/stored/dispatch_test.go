@@ -25,7 +25,7 @@ func TestDispatch(t *testing.T) {
 
 		go func() {
 			for _, msg := range deliveries(ids...) {
-				p.broker.send(t, orders, msg)
+				p.send(t, orders, msg)
 			}
 		}()
 
@@ -48,7 +48,7 @@ func TestDispatch(t *testing.T) {
 
 			require.Await(t, "the first handlers", full)
 
-			leased := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")+" WHERE owner IS NOT NULL")
+			leased := leasedNow(t, db)
 			if n > concurrency || leased > concurrency {
 				t.Errorf("%d messages are handled and %d are leased", n, leased)
 			}
@@ -103,9 +103,7 @@ func TestDispatch(t *testing.T) {
 
 	testdb.ForEachDialect(t, "begins with the oldest message", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(1))
-		p.store(t, "busy")
-
-		busy := p.next(t)
+		busy := p.receive(t, "busy")
 		ids := numbered("e", 20)
 		p.store(t, ids...)
 		busy.Ack()
@@ -145,23 +143,21 @@ func TestDispatch(t *testing.T) {
 		p1.store(t, ids...)
 		p1.close(t)
 
-		p2 := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(len(ids)))
+		p2 := start(t, another(t, db).New(t), inbox.WithConcurrency(len(ids)))
 
 		for _, id := range ids {
 			msg := p2.next(t)
 			require.Equal(t, "message", msg.UUID, id)
-			require.OK(t, write(db, msg, nil))
-			msg.Ack()
+			writeAndAck(t, db, msg)
 		}
 
-		awaitFinished(t, db, ids...)
-		db.RequireOnce(t, ids...)
+		awaitOnce(t, db, ids...)
 	}))
 
 	testdb.ForEachDialect(t, "is shared among processes", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ids := numbered("e", 20)
 		p1 := start(t, db.New(t), inbox.WithConcurrency(10))
-		p2 := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(10))
+		p2 := start(t, another(t, db).New(t), inbox.WithConcurrency(10))
 		p1.store(t, ids...)
 
 		for range 10 { // neither process can have more, so each has half
@@ -178,16 +174,11 @@ func TestDispatch(t *testing.T) {
 		p.store(t, "order1")
 		p.close(t) // so that any process may lease it
 
-		ib, b := another(t, db).New(t), newBroker()
-		sub, err := ib.Subscriber(billing, b)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, closeAsync(t, sub)) })
-
+		sub, b := newSubscriber(t, another(t, db).New(t), billing)
 		refunds := subscribe(t, sub, "refunds")
 
 		for _, msg := range deliveries("refund1", "refund2") {
-			b.send(t, "refunds", msg)
-			requireAcked(t, msg)
+			b.deliver(t, "refunds", msg)
 
 			got := nextOf(t, refunds)
 			require.Equal(t, "message", got.UUID, msg.UUID)
@@ -204,26 +195,16 @@ func TestDispatch(t *testing.T) {
 		ib, consumers := db.New(t), []string{billing, "shipping"}
 
 		for _, consumer := range consumers {
-			b := newBroker()
-			sub, err := ib.Subscriber(consumer, b)
-			require.OK(t, err)
+			sub, b := newSubscriber(t, ib, consumer)
 			subscribe(t, sub, orders)
-
-			for range 2 {
-				sent := delivery("e1")
-				b.send(t, orders, sent)
-				requireAcked(t, sent)
-			}
-
+			b.store(t, "e1", "e1")
 			require.OK(t, closeAsync(t, sub)) // so that any process may lease it
 		}
 
 		requireRecorded(t, db, 2)
 
 		for _, consumer := range slices.Backward(consumers) {
-			sub, err := ib.Subscriber(consumer, newBroker())
-			require.OK(t, err)
-
+			sub, _ := newSubscriber(t, ib, consumer)
 			msg := nextOf(t, subscribe(t, sub, orders))
 			ev, _ := inbox.EventFromContext(msg.Context())
 			require.Equal(t, "consumer", ev.Consumer, consumer)
@@ -239,12 +220,10 @@ func TestDispatch(t *testing.T) {
 	// spring-modulith 1148
 	testdb.ForEachDialect(t, "leases no more of a backlog than handlers are free", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p1 := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithIngest(20))
-		sent := deliveries(numbered("e", 300)...)
-		p1.broker.send(t, orders, sent...)
-		requireAcked(t, sent...)
+		p1.deliver(t, orders, deliveries(numbered("e", 300)...)...)
 		p1.close(t)
 
-		p2 := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(5))
+		p2 := start(t, another(t, db).New(t), inbox.WithConcurrency(5))
 		p2.next(t)
 		require.Eventually(t, "five are leased", func() bool { return leasedNow(t, db) == 5 })
 

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -58,17 +56,15 @@ func TestDuplicates(t *testing.T) {
 			require.Equal(t, "row of an event that is "+state, after, before)
 		}
 
-		p.store(t, "e1")
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		requireUnchanged("being handled")
 
 		msg.Nack()
-		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, "e1")
 		requireUnchanged("dead")
 
-		dead := testdb.Dead(t, p)
-		_, err := p.Requeue(t.Context(), dead[0].Key)
-		require.OK(t, err)
+		testdb.AwaitDead(t, p, 1)
+		requireChanged(t, 1, p.Requeue, "e1")
 		p.requireDispatched(t, "e1")
 		awaitFinished(t, db, "e1")
 		requireUnchanged("done")
@@ -81,17 +77,14 @@ func TestDuplicates(t *testing.T) {
 	// SQLite has one writer, for which all others wait.
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "of an event do not wait for a handler's open transaction", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithIngest(2))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 			p.store(t, "e1", "e2")
 
 			return insertEffect(db, tx, "e1")
 		}))
 		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		awaitOnce(t, db, "e1")
 	})
 
 	testdb.ForEachDialect(t, "that another process receives are acked, and not dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -117,11 +110,7 @@ func TestDuplicates(t *testing.T) {
 		for range 2 {
 			p := start(t, another(t, db).New(t), inbox.WithIngest(4), inbox.WithConcurrency(4))
 
-			sending.Go(func() {
-				sent := deliveries(ids...)
-				p.broker.send(t, orders, sent...)
-				requireAcked(t, sent...)
-			})
+			sending.Go(func() { p.deliver(t, orders, deliveries(ids...)...) })
 
 			handlers.Go(func() {
 				for msg := range p.messages {
@@ -135,29 +124,23 @@ func TestDuplicates(t *testing.T) {
 		}
 
 		sending.Wait()
-		awaitFinished(t, db, ids...)
-		db.RequireOnce(t, ids...)
+		awaitOnce(t, db, ids...)
 		requireRecorded(t, db, len(ids))
 	}))
 
 	testdb.ForEachDialect(t, "are recognised between both modes", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, fixture.Consumer(billing),
-			fixture.Source("shop"))
+		ib := db.New(t, fixture.Consumer(billing), fixture.Source("shop"))
 		p := start(t, ib)
-		handle := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })
 
-		_, err := handle(delivery("e1")) // in same-transaction mode
-		require.OK(t, err)
+		require.OK(t, writeInMiddleware(ib, db, delivery("e1"))) // in same-transaction mode
 		p.store(t, "e1", "e2")
 
 		msg := p.next(t)
 		require.Equal(t, "message dispatched", msg.UUID, "e2")
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
+		writeAndAck(t, db, msg)
 		awaitFinished(t, db, "e2")
 
-		_, err = handle(delivery("e2"))
-		require.OK(t, err)
+		require.OK(t, writeInMiddleware(ib, db, delivery("e2")))
 		db.RequireOnce(t, "e1", "e2")
 	}))
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -26,7 +27,7 @@ func TestAHandlersOwnAckReachesTheBrokerAfterTheCommit(t *testing.T) {
 			requireAcked(t, later)
 		}
 
-		require.Equal(t, "e1 is answered before its commit", isAnswered(sent), false)
+		require.Equal(t, "e1 is answered before its commit", running.IsAnswered(sent), false)
 
 		return nil
 	}))

@@ -1,7 +1,6 @@
 package stored_test
 
 import (
-	"context"
 	"database/sql"
 	"errors"
 	"strings"
@@ -24,10 +23,7 @@ func TestAnErrorThatTheDatabaseCannotWriteStopsNobody(t *testing.T) {
 	pool := testdb.OpenOn(t, testdb.PQ, dsn)
 	name := pool.Schema + "_latin"
 	pool.Exec(t, `CREATE DATABASE "`+name+`" ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0`)
-	t.Cleanup(func() {
-		_, err := pool.ExecContext(context.Background(), `DROP DATABASE "`+name+`"`)
-		require.OK(t, err)
-	})
+	t.Cleanup(func() { pool.Exec(t, `DROP DATABASE "`+name+`"`) })
 
 	db := testdb.OpenOn(t, testdb.PQ, strings.Replace(dsn, "/postgres?", "/"+name+"?", 1))
 	p := start(t, db.New(t))

@@ -58,8 +58,7 @@ func TestFind(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "returns the outputs that are kept", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, fixture.Consumer(billing),
-			fixture.Source(orders))
+		ib := db.New(t, fixture.Consumer(billing), fixture.Source(orders))
 		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return deliveries("o1", "o2"), nil })(delivery("e1"))
 		require.OK(t, err)
 
@@ -81,7 +80,7 @@ func TestAllDeadLetters(t *testing.T) {
 		const letters = 450 // more than two pages
 
 		ib := db.New(t)
-		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(letters)...)
+		testdb.Bury(t, ib, billing, orders, errBroken, deliveries(running.Numbered("e%d", letters)...)...)
 		payloads := db.Table("inbox_payloads")
 		db.Exec(t, "UPDATE "+payloads+" SET dead_at = (SELECT at FROM (SELECT max(dead_at) AS at FROM "+payloads+") AS newest)") // as if they had died together
 
@@ -124,7 +123,7 @@ func TestAllDeadLetters(t *testing.T) {
 
 	testdb.ForEachDialect(t, "reads few at a time with their messages, which may be large", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
-		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(30)...)
+		testdb.Bury(t, ib, billing, orders, errBroken, deliveries(running.Numbered("e%d", 30)...)...)
 
 		read := 0
 
@@ -142,7 +141,7 @@ func TestAllDeadLetters(t *testing.T) {
 
 	testdb.ForEachDialect(t, "lets the caller discard and requeue them meanwhile", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
-		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(210)...)
+		testdb.Bury(t, ib, billing, orders, errBroken, deliveries(running.Numbered("e%d", 210)...)...)
 
 		decided := 0
 
@@ -161,19 +160,6 @@ func TestAllDeadLetters(t *testing.T) {
 		}
 
 		require.Equal(t, "decided", decided, 210)
-		dead := testdb.Dead(t, ib)
-		require.Equal(t, "left", len(dead), 0)
+		require.Equal(t, "left", len(testdb.Dead(t, ib)), 0)
 	}))
-}
-
-func eventKey(id string) inbox.Key {
-	return inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: id})
-}
-
-func letterIDs(n int) (messages []*message.Message) {
-	for i := range n {
-		messages = append(messages, delivery(fmt.Sprint("e", i)))
-	}
-
-	return messages
 }

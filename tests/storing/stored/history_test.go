@@ -119,7 +119,7 @@ func TestHistory(t *testing.T) {
 		require.OK(t, err)
 		running.Run(t, router)
 		broker.DeliverIDs(t, "e1")
-		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
+		awaitDead(t, db, "e1")
 
 		r := (&process{Inbox: ib}).details(t, "e1").History[0]
 		function, _, _ := strings.Cut(r.Stack, "\n")
@@ -157,7 +157,7 @@ func TestAttemptFromContext(t *testing.T) {
 		p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(2), inbox.WithStoreOnFailure())
 		begin := time.Now()
 
-		p.broker.send(t, orders, delivery("e1"))
+		p.send(t, orders, delivery("e1"))
 
 		msg := p.next(t)
 		first, ok := inbox.AttemptFromContext(msg.Context())

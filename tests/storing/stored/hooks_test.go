@@ -3,7 +3,6 @@ package stored_test
 import (
 	"context"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -11,45 +10,26 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // told records the calls of hooks.
-type told struct {
-	mu    sync.Mutex
-	calls []string
-}
+type told struct{ running.List[string] }
 
 func (c *told) hooks() inbox.Hooks {
 	event := func(name string) func(context.Context, inbox.Event) {
-		return func(_ context.Context, ev inbox.Event) { c.add(name + " " + ev.Consumer + " " + ev.ID) }
+		return func(_ context.Context, ev inbox.Event) { c.Add(name + " " + ev.Consumer + " " + ev.ID) }
 	}
 	failure := func(name string) func(context.Context, inbox.Event, error) {
 		return func(_ context.Context, ev inbox.Event, err error) {
-			c.add(fmt.Sprintf("%s %s %s: %v", name, ev.Consumer, ev.ID, err))
+			c.Add(fmt.Sprintf("%s %s %s: %v", name, ev.Consumer, ev.ID, err))
 		}
 	}
 
 	return inbox.Hooks{
 		Processed: event("processed"), Duplicate: event("duplicate"), Failed: failure("failed"), Retried: failure("retried"), Dead: failure("dead"),
 	}
-}
-
-func (c *told) add(call string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	c.calls = append(c.calls, call)
-}
-
-// take returns the calls since the last one.
-func (c *told) take() (calls []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	calls, c.calls = c.calls, nil
-
-	return calls
 }
 
 func TestHooks(t *testing.T) {
@@ -63,7 +43,7 @@ func TestHooks(t *testing.T) {
 			"ack":          {func(_ *inbox.Inbox, msg *message.Message) { msg.Ack() }, []string{"processed billing e"}},
 			"InTx and ack": {func(_ *inbox.Inbox, msg *message.Message) { _ = write(db, msg, nil); msg.Ack() }, []string{"processed billing e"}},
 			"middleware and ack": {func(ib *inbox.Inbox, msg *message.Message) {
-				_, _ = ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
+				_ = returnInMiddleware(ib, msg, nil)
 				msg.Ack()
 			}, []string{"processed billing e"}},
 			"nacks": {
@@ -71,11 +51,11 @@ func TestHooks(t *testing.T) {
 				[]string{"failed billing e: message was nacked", "failed billing e: message was nacked", "dead billing e: message was nacked"},
 			},
 			"errors": {func(ib *inbox.Inbox, msg *message.Message) {
-				_, _ = ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(msg)
+				_ = returnInMiddleware(ib, msg, errBroken)
 				msg.Nack()
 			}, []string{"failed billing e: broken", "failed billing e: broken", "dead billing e: broken"}},
 			"error acked outside": {func(ib *inbox.Inbox, msg *message.Message) {
-				_, _ = ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(msg)
+				_ = returnInMiddleware(ib, msg, errBroken)
 				msg.Ack()
 			}, []string{"failed billing e: broken"}},
 			"errors in InTx": {func(_ *inbox.Inbox, msg *message.Message) {
@@ -95,7 +75,7 @@ func TestHooks(t *testing.T) {
 			}
 
 			p.close(t)
-			require.Equal(t, "hooks after "+name, calls.take(), test.want)
+			require.Equal(t, "hooks after "+name, calls.Take(), test.want)
 		}
 	}))
 
@@ -109,7 +89,7 @@ func TestHooks(t *testing.T) {
 		p.store(t, "e1")
 		p.store(t, "e3")
 		p.close(t)
-		require.Equal(t, "hooks", calls.take(), []string{"duplicate billing e1", "duplicate billing e1"})
+		require.Equal(t, "hooks", calls.Take(), []string{"duplicate billing e1", "duplicate billing e1"})
 	}))
 }
 
@@ -121,7 +101,7 @@ func TestTimed(t *testing.T) {
 
 		ib := db.New(t, inbox.WithHooks(inbox.Hooks{Timed: func(s inbox.Step) {
 			for _, ev := range s.Events {
-				steps.add(string(s.Name) + " " + ev.ID)
+				steps.Add(string(s.Name) + " " + ev.ID)
 			}
 		}}))
 		p := start(t, ib)
@@ -136,8 +116,7 @@ func TestTimed(t *testing.T) {
 				[]string{"store intx", "claim intx", "commit intx", "handler intx"},
 			},
 			"middleware": {func(msg *message.Message) {
-				_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
-				require.OK(t, err)
+				require.OK(t, returnInMiddleware(ib, msg, nil))
 			}, []string{"store middleware", "claim middleware", "handler middleware", "commit middleware"}},
 		} {
 			p.store(t, name)
@@ -149,7 +128,7 @@ func TestTimed(t *testing.T) {
 			var got []string
 
 			require.Eventually(t, "the message of "+name+" is completed", func() bool {
-				got = append(got, steps.take()...)
+				got = append(got, steps.Take()...)
 
 				return len(got) == len(test.want)
 			})
@@ -162,13 +141,13 @@ func TestTimed(t *testing.T) {
 
 		p := start(t, db.New(t, inbox.WithHooks(inbox.Hooks{Timed: func(s inbox.Step) {
 			if s.Name == inbox.StepStore && len(s.Events) > 1 {
-				steps.add("together")
+				steps.Add("together")
 			}
 		}})), inbox.WithIngest(8))
 		sendTogether(t, db, p, deliveries("e1", "e2", "e3", "e4", "e5", "e6", "e7", "e8")...)
 		p.close(t)
 
-		if len(steps.take()) == 0 {
+		if len(steps.Take()) == 0 {
 			t.Error("no step told of several events")
 		}
 	}))
@@ -181,15 +160,13 @@ func TestLeaseLost(t *testing.T) {
 		var lost told
 
 		p := start(t, db.New(t, inbox.WithHooks(inbox.Hooks{
-			LeaseLost: func(_ context.Context, ev inbox.Event) { lost.add(ev.ID) },
+			LeaseLost: func(_ context.Context, ev inbox.Event) { lost.Add(ev.ID) },
 		})), safeLease)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		steal(t, db, "e1", time.Hour)
 		requireLost(t, msg)
 		msg.Nack()
 		p.close(t)
-		require.Equal(t, "leases lost", lost.take(), []string{"e1"})
+		require.Equal(t, "leases lost", lost.Take(), []string{"e1"})
 	}))
 }

@@ -1,6 +1,7 @@
 package stored_test
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"strings"
@@ -35,9 +36,7 @@ func TestIdentity(t *testing.T) {
 		}
 
 		p := start(t, db.New(t, opts...))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		inStore, _ := inbox.EventFromContext(msg.Context())
 		require.Equal(t, "id", inStore.ID, "id of e1 on orders for billing")
 
@@ -64,16 +63,13 @@ func TestIdentity(t *testing.T) {
 	testdb.ForEachDialect(t, "the consumer is that of the subscriber, whatever WithConsumer and the router say", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, fixture.Consumer("another"))
 		p := start(t, ib)
-		p.store(t, "e1")
-
-		msg := p.next(t)
-		_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			ev, _ := inbox.EventFromContext(msg.Context())
+		msg := p.receive(t, "e1")
+		require.OK(t, fixture.Handle(ib, msg, func(ctx context.Context) error {
+			ev, _ := inbox.EventFromContext(ctx)
 			require.Equal(t, "consumer", ev.Consumer, billing)
 
-			return nil, nil
-		})(msg)
-		require.OK(t, err)
+			return nil
+		}))
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		requireRecorded(t, db, 1)
@@ -85,16 +81,12 @@ func TestIdentity(t *testing.T) {
 		before.close(t)
 
 		ib := another(t, db).New(t, inbox.WithEventID(func(*message.Message) string { return "changed" }))
-		after := startBacklog(t, ib)
+		after := start(t, ib)
 
 		msg := after.next(t)
-		_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			return nil, write(db, msg, nil)
-		})(msg)
-		require.OK(t, err)
+		require.OK(t, writeInMiddleware(ib, db, msg))
 		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		awaitOnce(t, db, "e1")
 		requireRecorded(t, db, 1)
 	}))
 }
@@ -124,15 +116,13 @@ func TestStoredBytes(t *testing.T) {
 		events := make(map[string]inbox.Event)
 
 		for _, msg := range odd {
-			copied := msg.Copy()
 			sent[msg.UUID+string(msg.Payload)] = msg
-			p.broker.send(t, orders, copied)
-			requireAcked(t, copied)
+			p.deliver(t, orders, msg.Copy())
 		}
 
 		p.close(t) // so that the message comes from the table
 
-		another := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(len(odd)))
+		another := start(t, another(t, db).New(t), inbox.WithConcurrency(len(odd)))
 
 		for range odd {
 			got := another.next(t)
@@ -170,9 +160,7 @@ func TestStoredBytes(t *testing.T) {
 		p, topic := start(t, db.New(t)), "odd\x00\xff' topic"
 		messages := subscribe(t, p.subscriber, topic)
 
-		sent := delivery("e1")
-		p.broker.send(t, topic, sent)
-		requireAcked(t, sent)
+		p.deliver(t, topic, delivery("e1"))
 
 		msg := nextOf(t, messages)
 		ev, _ := inbox.EventFromContext(msg.Context())

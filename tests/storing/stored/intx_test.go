@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -19,9 +18,7 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "commits its writes and the message's completion together", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 			if _, ok := inbox.EventFromContext(msg.Context()); !ok {
 				t.Error("no event in the context")
@@ -61,9 +58,7 @@ func TestInTx(t *testing.T) {
 
 		k2 := p.next(t)
 		require.OK(t, inbox.InTx(k2.Context(), func(*sql.Tx) error {
-			n, err := p.Requeue(t.Context(), eventKey("k1"), eventKey("k2"))
-			require.OK(t, err)
-			require.Equal(t, "requeued", n, 1)
+			requireChanged(t, 1, p.Requeue, "k1", "k2")
 			p.store(t, "k3")
 
 			return nil
@@ -79,7 +74,7 @@ func TestInTx(t *testing.T) {
 		k1, forgotten := p.next(t), make(chan error, 1)
 		require.OK(t, inbox.InTx(k1.Context(), func(*sql.Tx) error {
 			go func() {
-				_, err := p.Forget(context.Background(), inbox.Event{Consumer: billing, Source: orders, ID: "k1"})
+				_, err := p.Forget(context.Background(), eventOf("k1"))
 				forgotten <- err
 			}()
 
@@ -98,9 +93,7 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "rolls both back after an error, which it returns unchanged, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		if err := write(db, msg, errBroken); err != errBroken { //nolint:errorlint // it is not wrapped
 			t.Fatalf("got error %v", err)
 		}
@@ -109,19 +102,14 @@ func TestInTx(t *testing.T) {
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), false)
 		msg.Nack()
 
-		msg = p.next(t)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, p.next(t))
+		awaitOnce(t, db, "e1")
 	}))
 
 	// watermill 579
 	testdb.ForEachDialect(t, "rolls both back after a panic, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 
 		func() {
 			defer func() { require.Equal(t, "panic value", recover(), any("oops")) }()
@@ -139,30 +127,21 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t)
 		msg.Nack()
 
-		msg = p.next(t)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, p.next(t))
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "may be called again in the same attempt after an error", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.ErrorIs(t, write(db, msg, errBroken), errBroken)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, msg)
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "is an error if it has succeeded before", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, write(db, msg, nil))
 		require.ErrorNames(t, inbox.InTx(msg.Context(), func(*sql.Tx) error {
 			t.Error("a second function runs")
@@ -174,13 +153,10 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "completes the message even if that is nacked afterwards", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, write(db, msg, nil))
 		msg.Nack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "is not run again if the process dies between its commit and the ack", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -188,9 +164,7 @@ func TestInTx(t *testing.T) {
 		p.store(t, "e1")
 		require.OK(t, write(db, p.next(t), nil))
 
-		steal(t, db, "e1", time.Hour) // as if the process had died
-		p.close(t)
-		setDue(t, db, "e1", -time.Second)
+		p.crash(t, db, "e1")
 
 		heir := start(t, another(t, db).New(t))
 		awaitFinished(t, db, "e1")
@@ -201,9 +175,7 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "completes the message without effect after ErrSkip", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.ErrorIs(t, write(db, msg, inbox.ErrSkip), inbox.ErrSkip)
 		msg.Nack() // as the router does if the handler returns the error
 		awaitFinished(t, db, "e1")
@@ -215,25 +187,18 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "with ErrSkip does not finish the message for a call after it that fails", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.ErrorIs(t, write(db, msg, inbox.ErrSkip), inbox.ErrSkip)
 		require.ErrorIs(t, write(db, msg, errBroken), errBroken)
 		msg.Nack()
 
-		msg = p.next(t)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		writeAndAck(t, db, p.next(t))
+		awaitOnce(t, db, "e1")
 	}))
 
 	testdb.ForEachDialect(t, "can be nested, and each level is rolled back separately", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 			require.OK(t, insertEffect(db, tx, "outer"))
 			require.ErrorIs(t, write(db, msg, errBroken), errBroken)
@@ -247,9 +212,7 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "puts its transaction into the message's context while it runs", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		requireTx := func(want *sql.Tx) {
 			t.Helper()
 
@@ -305,9 +268,7 @@ func TestInTx(t *testing.T) {
 	// watermill 568, 669
 	testdb.ForEachDialect(t, "continues when the message's context ends", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		ctx, cancel := context.WithCancel(msg.Context())
 		msg.SetContext(ctx)
 
@@ -319,9 +280,7 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "e1")
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), true)
 
-		p.store(t, "e2")
-
-		msg = p.next(t)
+		msg = p.receive(t, "e2")
 		ctx, cancel = context.WithCancel(msg.Context())
 		cancel() // before InTx begins
 		msg.SetContext(ctx)
@@ -331,9 +290,7 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEachDialect(t, "returns an error if its function ends the transaction, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryAtOnce)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		err := inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 			require.OK(t, insertEffect(db, tx, "e1"))
 
@@ -344,9 +301,7 @@ func TestInTx(t *testing.T) {
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), false)
 		msg.Nack()
 
-		msg = p.next(t)
-		require.OK(t, write(db, msg, nil))
-		msg.Ack()
+		writeAndAck(t, db, p.next(t))
 		db.RequireOnce(t, "e1")
 	}))
 

@@ -8,23 +8,20 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // buryLarge makes three dead letters, of which the first two do not fit into one page.
-func buryLarge(t *testing.T, ib *inbox.Inbox) (keys []inbox.Key) {
+func buryLarge(t *testing.T, ib *inbox.Inbox) []inbox.Key {
 	t.Helper()
 
 	large := make([]byte, 2<<20)
 	testdb.Bury(t, ib, billing, orders, errBroken,
 		message.NewMessage("first", large), message.NewMessage("second", large), message.NewMessage("third", nil))
 
-	for _, e := range testdb.Entries(t, ib, inbox.Filter{State: inbox.StateDead, Brief: true}) {
-		keys = append(keys, e.Key)
-	}
-
-	return keys
+	return keysOf(testdb.Entries(t, ib, inbox.Filter{State: inbox.StateDead, Brief: true}))
 }
 
 func TestLargeDeadLetters(t *testing.T) {
@@ -67,10 +64,7 @@ func TestLargeDeadLetters(t *testing.T) {
 		buryLarge(t, ib)
 		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET dead_at = "+at(db, -2*time.Hour))
 
-		ended := make(chan error, 1)
-		go func() { ended <- ib.Run(t.Context()) }()
-
-		t.Cleanup(func() { require.OK(t, <-ended) })
+		fixture.StartUpkeep(t, ib)
 
 		require.Equal(t, "the first batch", require.Await(t, "a batch", batches), 1)
 		require.Equal(t, "the second batch", require.Await(t, "a batch", batches), 2)

@@ -2,7 +2,6 @@ package stored_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,35 +10,17 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// errorsIn returns the logged errors, each as a text.
-func errorsIn(logger *watermill.CaptureLoggerAdapter) (texts []string) {
-	for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-		texts = append(texts, fmt.Sprintf("%s: %v %v", entry.Msg, entry.Err, entry.Fields))
-	}
-
-	return texts
-}
-
 // requireLogged waits for a logged error that contains all words, since a message may be acked first. There must be one.
-func requireLogged(t testing.TB, logger *watermill.CaptureLoggerAdapter, words ...string) {
+func requireLogged(t testing.TB, logger fixture.Log, words ...string) {
 	t.Helper()
-
-	logged := func() (found int) {
-		for _, text := range errorsIn(logger) {
-			if !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) }) {
-				found++
-			}
-		}
-
-		return found
-	}
-
-	require.Eventually(t, fmt.Sprintf("an error with %q is logged", words), func() bool { return logged() > 0 })
-	require.Equal(t, fmt.Sprintf("errors with %q", words), logged(), 1)
+	require.Eventually(t, fmt.Sprintf("an error with %q is logged", words), func() bool { return len(logger.Warnings(words...)) > 0 })
+	require.Equal(t, fmt.Sprintf("errors with %q", words), len(logger.Warnings(words...)), 1)
 }
 
 func TestLog(t *testing.T) {
@@ -48,19 +29,14 @@ func TestLog(t *testing.T) {
 	testdb.ForEachDialect(t, "contains events' ids, and neither payloads nor metadata values", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const secret = "4111-1111-1111-1111"
 
-		logger := watermill.NewCaptureLogger()
+		logger := watermill.NewCaptureLogger() // which records every level
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib, retryAtOnce, inbox.WithMaxAttempts(1))
-		confidential := func(id string) *message.Message {
+		send := func(id string) {
 			msg := message.NewMessage(id, []byte(secret))
 			msg.Metadata.Set("card", secret)
-
-			return msg
-		}
-		send := func(id string) {
-			msg := confidential(id)
-			p.broker.send(t, orders, msg)
-			answer(t, msg)
+			p.send(t, orders, msg)
+			running.AwaitAnswer(t, msg)
 		}
 
 		send("")
@@ -99,14 +75,11 @@ func TestLog(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "tells of a failed event that a poison queue outside has acked", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib)
-		p.store(t, "e1")
-
-		msg := p.next(t)
-		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(msg)
-		require.ErrorIs(t, err, errBroken)
+		msg := p.receive(t, "e1")
+		require.ErrorIs(t, returnInMiddleware(ib, msg, errBroken), errBroken)
 		msg.Ack()
 		p.close(t)
 
@@ -114,15 +87,15 @@ func TestLog(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "refuses two subscriptions that share a consumer's events", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib := db.New(t, inbox.WithLogger(logger))
 		p := start(t, ib)
 		subscribe(t, p.subscriber, "refunds")
-		require.Equal(t, "errors", errorsIn(logger), nil)
+		logger.RequireWarnings(t)
 
 		_, err := p.subscriber.Subscribe(t.Context(), orders)
 		require.ErrorNames(t, err, "second-subscription", billing, orders)
 		requireLogged(t, logger, "second-subscription", billing)
-		require.Equal(t, "errors", len(errorsIn(logger)), 1)
+		require.Equal(t, "errors", len(logger.Errors()), 1)
 	}))
 }

@@ -35,8 +35,7 @@ func TestLookups(t *testing.T) {
 					continue
 				}
 
-				require.OK(t, write(pool, msg, nil))
-				msg.Ack()
+				writeAndAck(t, pool, msg)
 			}
 		})
 	})
@@ -90,9 +89,7 @@ func requireFewReads(t *testing.T, db *testdb.DB, messages int, lease time.Durat
 	pool := another(t, db)
 
 	p := start(t, pool.New(t), byLetters, retryAtOnce, inbox.WithLease(lease), inbox.WithIngest(messages))
-	sent := deliveries(append(numbered("e", messages/2), numbered("", messages/2)...)...)
-	p.broker.send(t, orders, sent...)
-	requireAcked(t, sent...)
+	p.deliver(t, orders, deliveries(append(numbered("e", messages/2), numbered("", messages/2)...)...)...)
 
 	handle(p, pool)
 
@@ -144,17 +141,14 @@ func TestSharedLookups(t *testing.T) {
 
 		p := start(t, ib, retryAtOnce, inbox.WithConcurrency(messages), inbox.WithIngest(messages))
 		handle := func(round string) {
-			sent := deliveries(numbered(round, messages)...)
-			p.broker.send(t, orders, sent...)
-			requireAcked(t, sent...)
+			p.deliver(t, orders, deliveries(numbered(round, messages)...)...)
 
 			var calls sync.WaitGroup
 			for range messages {
 				msg := p.next(t)
 
 				calls.Go(func() {
-					require.OK(t, write(pool, msg, nil))
-					msg.Ack()
+					writeAndAck(t, pool, msg)
 				})
 			}
 

@@ -1,16 +1,13 @@
 package stored_test
 
 import (
-	"context"
 	"database/sql"
 	"maps"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -21,9 +18,10 @@ import (
 
 // invoicingRouter is a router with a handler for stored messages, which publishes invoices.
 type invoicingRouter struct {
-	broker   *broker
-	invoices func() []*message.Message // returns those published so far
-	runs     atomic.Int32              // of the handler
+	*broker
+
+	invoices running.Recorder
+	runs     atomic.Int32 // of the handler
 }
 
 // serve runs a service until the test ends. Its publisher fails this many times with errBroken.
@@ -39,20 +37,16 @@ func serveBehind(
 ) *invoicingRouter {
 	t.Helper()
 
-	pubsub := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
-	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
+	s := &invoicingRouter{broker: newBroker()}
+	s.invoices.FailNext(failures, errBroken)
 
-	s := &invoicingRouter{broker: newBroker(), invoices: running.Collect(t, pubsub, "invoices")}
 	sub, err := subscribed.Subscriber(billing, s.broker, append([]inbox.SubscriberOption{inbox.WithConcurrency(16)}, opts...)...)
 	require.OK(t, err)
 
 	router := running.NewRouter(t)
 	router.AddMiddleware(ib.Middleware)
 
-	publisher := &flaky{Publisher: pubsub}
-	publisher.failures.Store(int32(failures))
-
-	router.AddHandler("bills", orders, sub, "invoices", publisher, func(msg *message.Message) ([]*message.Message, error) {
+	router.AddHandler("bills", orders, sub, "invoices", &s.invoices, func(msg *message.Message) ([]*message.Message, error) {
 		return h(int(s.runs.Add(1)), msg)
 	})
 	running.Run(t, router)
@@ -60,34 +54,9 @@ func serveBehind(
 	return s
 }
 
-func (s *invoicingRouter) store(t testing.TB, ids ...string) {
-	t.Helper()
-
-	for _, msg := range deliveries(ids...) {
-		s.broker.send(t, orders, msg)
-		requireAcked(t, msg)
-	}
-}
-
 func (s *invoicingRouter) requireRuns(t testing.TB, want int) {
 	t.Helper()
 	require.Equal(t, "runs of the handler", int(s.runs.Load()), want)
-}
-
-// flaky is a publisher that fails a number of times before it publishes.
-type flaky struct {
-	message.Publisher
-	failures, calls atomic.Int32
-}
-
-func (f *flaky) Publish(topic string, messages ...*message.Message) error {
-	f.calls.Add(1)
-
-	if f.failures.Add(-1) >= 0 {
-		return errBroken
-	}
-
-	return f.Publisher.Publish(topic, messages...)
 }
 
 // invoicing returns a handler that writes an effect, and returns two messages with new UUIDs.
@@ -155,8 +124,7 @@ func TestMiddleware(t *testing.T) {
 		}, 0)
 
 		s.store(t, "acked", "other")
-		awaitFinished(t, db, "acked", "other")
-		db.RequireOnce(t, "acked", "other")
+		awaitOnce(t, db, "acked", "other")
 	})
 
 	testdb.ForEachDialect(t, "rolls the handler's writes back after an error or a panic, and the message is tried again", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -190,7 +158,7 @@ func TestMiddleware(t *testing.T) {
 		}, 1, retryAtOnce, inbox.WithMaxAttempts(1))
 
 		s.store(t, "e1")
-		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices()) == 2 })
+		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices.Messages()) == 2 })
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
@@ -206,9 +174,9 @@ func TestMiddleware(t *testing.T) {
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
-		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices()) == 2 })
+		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices.Messages()) == 2 })
 
-		for _, msg := range s.invoices() {
+		for _, msg := range s.invoices.Messages() {
 			if string(msg.Payload) == "1" {
 				require.Equal(t, "metadata", maps.Clone(msg.Metadata), message.Metadata{"odd\x00": "\xff"})
 			}
@@ -225,18 +193,16 @@ func TestMiddleware(t *testing.T) {
 		outputs, err := ib.Middleware(invoicing(db))(p.next(t))
 		require.OK(t, err)
 		require.Equal(t, "outputs", len(outputs), 2)
-		steal(t, db, "e1", time.Hour) // as if the process had died
-		p.close(t)
-		setDue(t, db, "e1", -time.Second)
+		p.crash(t, db, "e1")
 
 		s := serve(t, another(t, db).New(t), func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken }, 1, retryAtOnce)
 		awaitFinished(t, db, "e1")
 		s.requireRuns(t, 0)
 		db.RequireOnce(t, "e1")
-		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices()) == 2 })
+		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices.Messages()) == 2 })
 
 		published, want := make(map[string]bool), make(map[string]bool)
-		for i, id := range running.UUIDs(s.invoices()) {
+		for i, id := range s.invoices.UUIDs() {
 			published[id], want[outputs[i].UUID] = true, true
 		}
 
@@ -244,7 +210,7 @@ func TestMiddleware(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "publishes in the transaction if WithOutbox is set", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) { return outbox{db, tx}, nil }))
+		ib := db.New(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) { return outbox(db, tx), nil }))
 
 		s := serve(t, ib, func(run int, msg *message.Message) ([]*message.Message, error) {
 			if run == 1 { // its effect is rolled back
@@ -260,7 +226,7 @@ func TestMiddleware(t *testing.T) {
 		s.store(t, "e1")
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "o1 to invoices")
-		require.Equal(t, "published by the router", len(s.invoices()), 0)
+		require.Equal(t, "published by the router", len(s.invoices.Messages()), 0)
 	}))
 
 	testdb.ForEachDialect(t, "completes the message without effect after ErrSkip", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -277,7 +243,7 @@ func TestMiddleware(t *testing.T) {
 		s.store(t, "e1")
 		s.requireRuns(t, 1)
 		db.RequireOnce(t)
-		require.Equal(t, "published", len(s.invoices()), 0)
+		require.Equal(t, "published", len(s.invoices.Messages()), 0)
 	}))
 
 	testdb.ForEachDialect(t, "keeps the other parts of a message if RecordErrors skips one part", pollingOften(func(t *testing.T, db *testdb.DB) {
@@ -322,16 +288,12 @@ func TestMiddleware(t *testing.T) {
 		}, 0)
 
 		s.store(t, "e1")
-		awaitFinished(t, db, "e1")
-		db.RequireOnce(t, "e1")
+		awaitOnce(t, db, "e1")
 	}))
 
 	// watermill 568, 669
 	testdb.ForEachDialect(t, "lets the handler finish and commit when the router closes", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib, b := db.New(t), newBroker()
-		sub, err := ib.Subscriber(billing, b)
-		require.OK(t, err)
-
+		sub, b := newSubscriber(t, db.New(t), billing)
 		router := running.NewRouter(t)
 
 		entered, leave := make(chan struct{}), make(chan struct{})
@@ -343,41 +305,28 @@ func TestMiddleware(t *testing.T) {
 			return write(db, msg, nil)
 		})
 
-		go func() { _ = router.Run(context.Background()) }()
+		running.Run(t, router)
 
-		require.Await(t, "the router to run", router.Running())
-
-		sent := delivery("e1")
-		b.send(t, orders, sent)
-		requireAcked(t, sent)
+		b.store(t, "e1")
 		require.Await(t, "the handler to run", entered)
 
-		closed := make(chan error, 1)
-
-		go func() { closed <- router.Close() }()
-
+		closed := running.Go(router.Close)
 		b.awaitUnsubscribed(t)
 		close(leave)
 		require.OK(t, require.Await(t, "the router to close", closed))
-		require.Eventually(t, "e1 is finished", func() bool { return isFinished(t, db, "e1") })
-		db.RequireOnce(t, "e1")
+		awaitOnce(t, db, "e1")
 	}))
 }
 
-// outbox is a publisher that writes to a table, in a transaction.
-type outbox struct {
-	db *testdb.DB
-	tx *sql.Tx
-}
-
-func (o outbox) Publish(topic string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		if err := insertEffect(o.db, o.tx, msg.UUID+" to "+topic); err != nil {
-			return err
+// outbox returns a publisher that writes to a table, in a transaction.
+func outbox(db *testdb.DB, tx *sql.Tx) running.PublisherFunc {
+	return func(topic string, messages ...*message.Message) error {
+		for _, msg := range messages {
+			if err := insertEffect(db, tx, msg.UUID+" to "+topic); err != nil {
+				return err
+			}
 		}
+
+		return nil
 	}
-
-	return nil
 }
-
-func (outbox) Close() error { return nil }

@@ -61,7 +61,7 @@ func (p *process) offer(t *testing.T, id string) *message.Message {
 	t.Helper()
 
 	msg := delivery(id)
-	p.broker.send(t, orders, msg)
+	p.send(t, orders, msg)
 
 	return msg
 }
@@ -152,7 +152,7 @@ func TestAMessageThatCannotBeStoredIsNacked(t *testing.T) {
 
 		sent := delivery("e1")
 		sent.Metadata.Set("nats_redelivered", "true")
-		p.broker.send(t, orders, sent)
+		p.send(t, orders, sent)
 		requireNacked(t, sent)
 	})
 
@@ -181,7 +181,7 @@ func TestAMessageThatCannotBeStoredIsNacked(t *testing.T) {
 			refuse(t, db, "INSERT", table, "EXISTS (SELECT 1 FROM inbox WHERE key = NEW.key AND consumer = 'billing')")
 
 			colliding := message.NewMessage("e1", []byte("another payload"))
-			p.broker.send(t, orders, colliding)
+			p.send(t, orders, colliding)
 			requireNacked(t, colliding)
 		})
 	}

@@ -31,8 +31,7 @@ func TestOrderAfterTheNumberingOfATableHasStartedAgain(t *testing.T) {
 		for _, id := range append(before, after...) {
 			msg := second.next(t)
 			require.Equal(t, "event", msg.UUID, id)
-			require.OK(t, write(db, msg, nil))
-			msg.Ack()
+			writeAndAck(t, db, msg)
 		}
 
 		db.RequireOnce(t, append(before, after...)...)
@@ -54,7 +53,7 @@ func TestOrderAfterTheNumberingOfATableHasStartedAgain(t *testing.T) {
 		before.close(t)
 		restart(10)
 
-		worker := startBacklog(t, another(t, db).New(t), byLetters)
+		worker := start(t, another(t, db).New(t), byLetters)
 		worker.requireDispatched(t, "k1")
 		awaitFinished(t, db, "k1")
 
@@ -76,7 +75,7 @@ func TestTwoInboxesWithTheSameOrderingKeys(t *testing.T) {
 		require.OK(t, err)
 
 		sent := deliveries("a1")
-		processes[db].broker.send(t, orders, sent...)
+		processes[db].send(t, orders, sent...)
 		require.Eventually(t, "it waits, with the lock of its key", func() bool {
 			return other.Int(t, "SELECT count(*) FROM pg_locks WHERE relation = '"+db.Table("inbox")+"'::regclass AND NOT granted") > 0
 		})

@@ -22,6 +22,17 @@ var byLetters = inbox.WithOrderingKey(func(msg *message.Message) string { return
 
 func keyOfID(id string) string { return strings.TrimRight(id, "0123456789") }
 
+// interleaved returns a1, b1 and so on for some keys, then a2, b2 and so on, up to the number each.
+func interleaved(keys, each int) (ids []string) {
+	for i := range each {
+		for key := range keys {
+			ids = append(ids, fmt.Sprintf("%c%d", 'a'+key, i+1))
+		}
+	}
+
+	return ids
+}
+
 // ordered watches handlers of messages with ordering keys.
 type ordered struct {
 	mu      sync.Mutex
@@ -82,12 +93,7 @@ func TestOrder(t *testing.T) {
 		testdb.ForEachDialect(t, "of a key is one at a time and as stored, with nacks, in "+name, pollingOften(func(t *testing.T, db *testdb.DB) {
 			const keys, each = 5, 8
 
-			var ids []string
-			for i := range each {
-				for key := range keys {
-					ids = append(ids, fmt.Sprintf("%c%d", 'a'+key, i+1))
-				}
-			}
+			ids := interleaved(keys, each)
 
 			var handlers sync.WaitGroup
 
@@ -99,7 +105,7 @@ func TestOrder(t *testing.T) {
 			all := []*process{first}
 
 			for range processes - 1 {
-				all = append(all, startBacklog(t, another(t, db).New(t), options...))
+				all = append(all, start(t, another(t, db).New(t), options...))
 			}
 
 			for _, p := range all {
@@ -113,8 +119,7 @@ func TestOrder(t *testing.T) {
 			}
 
 			first.store(t, ids...)
-			awaitFinished(t, db, ids...)
-			db.RequireOnce(t, ids...)
+			awaitOnce(t, db, ids...)
 
 			o.mu.Lock()
 			defer o.mu.Unlock()
@@ -130,9 +135,9 @@ func TestOrder(t *testing.T) {
 		awaitHeld, release := holdStores(t, db)
 
 		sent := deliveries("x1", "k3", "k1", "k2", "j2", "j1")
-		p.broker.send(t, orders, sent[0])
+		p.send(t, orders, sent[0])
 		awaitHeld()
-		p.broker.send(t, orders, sent[1:]...)
+		p.send(t, orders, sent[1:]...)
 		release()
 		requireAcked(t, sent...)
 
@@ -210,9 +215,7 @@ func TestOrder(t *testing.T) {
 		k2.Nack()
 		awaitRow(t, db, "k2", "k2 waits", func(r row) bool { return r.owner == "" && time.Until(r.due) > time.Minute })
 
-		dead := testdb.Dead(t, p)
-		_, err := p.Requeue(t.Context(), dead[0].Key)
-		require.OK(t, err)
+		requireChanged(t, 1, p.Requeue, "k1")
 
 		k1 := p.next(t)
 		require.Equal(t, "message", k1.UUID, "k1")
@@ -231,16 +234,10 @@ func TestOrder(t *testing.T) {
 
 		refused := delivery("k3")
 		refused.Metadata = message.Metadata{delay.DelayedUntilKey: "soon"}
-		p.broker.send(t, orders, refused)
-		requireAcked(t, refused)
+		p.deliver(t, orders, refused)
 
-		n, err := p.Requeue(t.Context(), eventKey("k3"))
-		require.OK(t, err)
-		require.Equal(t, "requeued", n, 1)
-
-		n, err = p.Requeue(t.Context(), eventKey("k1")) // ends its pause, although it is not its turn
-		require.OK(t, err)
-		require.Equal(t, "retried", n, 1)
+		requireChanged(t, 1, p.Requeue, "k3")
+		requireChanged(t, 1, p.Requeue, "k1") // ends its pause, although it is not its turn
 		p.requireDispatched(t, "k3", "k1", "k2")
 	}))
 
@@ -258,9 +255,7 @@ func TestOrder(t *testing.T) {
 		p.store(t, "k1")
 		p.next(t) // and is not answered
 
-		sent := delivery("k1")
-		p.broker.send(t, "refunds", sent)
-		requireAcked(t, sent)
+		p.deliver(t, "refunds", delivery("k1"))
 		nextOf(t, refunds).Ack()
 	}))
 
@@ -281,8 +276,7 @@ func TestOrder(t *testing.T) {
 				order[msg.UUID[:1]] += msg.UUID[1:]
 			}
 
-			require.OK(t, write(db, msg, nil))
-			msg.Ack()
+			writeAndAck(t, db, msg)
 		}
 
 		require.Equal(t, "order by key", order, map[string]string{"k": "12345", "j": "12345"})
@@ -326,7 +320,7 @@ func TestOrder(t *testing.T) {
 			ids     = append(numbered("k", 5), numbered("j", 5)...)
 			options = []inbox.SubscriberOption{byLetters, inbox.WithMaxAttempts(1)}
 			first   = start(t, db.New(t), options...)
-			second  = startBacklog(t, another(t, db).New(t), options...)
+			second  = start(t, another(t, db).New(t), options...)
 			o       = &ordered{running: make(map[string]string), done: make(map[string][]string)}
 			died    atomic.Int64
 		)

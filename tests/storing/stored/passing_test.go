@@ -34,16 +34,14 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 
 		msg := delivery("e1")
 		msg.Metadata.Set("event_id", "e1")
-		b.send(t, orders, msg)
-		requireAcked(t, msg)
+		b.deliver(t, orders, msg)
 		awaitFinished(t, db, "e1")
 		require.Equal(t, "effects", db.Count(t, "effects"), 1)
 	}
 
 	testdb.ForEachDialect(t, "when a middleware makes a new message of it", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib, b := db.New(t), newBroker()
-		sub, err := ib.Subscriber(billing, b)
-		require.OK(t, err)
+		ib := db.New(t)
+		sub, b := newSubscriber(t, ib, billing)
 
 		handle(t, db, sub, b, func(h message.HandlerFunc) message.HandlerFunc {
 			return func(msg *message.Message) ([]*message.Message, error) {
@@ -57,9 +55,8 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "with all of its parts, when a middleware makes several events of it", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib, b := db.New(t), newBroker()
-		sub, err := ib.Subscriber(billing, b, retryAtOnce)
-		require.OK(t, err)
+		ib := db.New(t)
+		sub, b := newSubscriber(t, ib, billing, retryAtOnce)
 
 		var runs atomic.Int32
 
@@ -86,19 +83,14 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		})
 		running.Run(t, router)
 
-		msg := delivery("e1")
-		b.send(t, orders, msg)
-		requireAcked(t, msg)
+		b.store(t, "e1")
 		awaitFinished(t, db, "e1")
 		db.RequireOnce(t, "e1-0", "e1-1", "e1-2")
 		require.Equal(t, "runs", int(runs.Load()), 4)
 	}))
 
 	testdb.ForEachDialect(t, "when the middleware is of an inbox with a connection pool of its own", pollingOften(func(t *testing.T, db *testdb.DB) {
-		b := newBroker()
-		sub, err := db.New(t).Subscriber(billing, b)
-		require.OK(t, err)
-
+		sub, b := newSubscriber(t, db.New(t), billing)
 		handle(t, db, sub, b, another(t, db).New(t).Middleware)
 	}))
 
@@ -107,9 +99,8 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		", and an option names the consumer": {fixture.Consumer(billing)},
 	} {
 		testdb.ForEachDialect(t, "when the router knows its topic and its consumer by other names"+name, pollingOften(func(t *testing.T, db *testdb.DB) {
-			ib, b := db.New(t, opts...), newBroker()
-			sub, err := ib.Subscriber(billing, b)
-			require.OK(t, err)
+			ib := db.New(t, opts...)
+			sub, b := newSubscriber(t, ib, billing)
 
 			router := running.NewRouter(t)
 			router.AddMiddleware(ib.Middleware)
@@ -118,18 +109,15 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 
 			msg := delivery("e1")
 			msg.Metadata.Set("event_source", "shop")
-			b.send(t, orders, msg)
-			requireAcked(t, msg)
-			awaitFinished(t, db, "e1")
-			db.RequireOnce(t, "e1")
+			b.deliver(t, orders, msg)
+			awaitOnce(t, db, "e1")
 			requireRecorded(t, db, 1)
 		}))
 	}
 
 	testdb.ForEachDialect(t, "when it is published on, in memory and with its context, and fails", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib, b := db.New(t), newBroker()
-		sub, err := ib.Subscriber(billing, b, retryAtOnce)
-		require.OK(t, err)
+		ib := db.New(t)
+		sub, b := newSubscriber(t, ib, billing, retryAtOnce)
 
 		memory := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, watermill.NopLogger{})
 
@@ -160,9 +148,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		}).AddMiddleware(ib.Middleware)
 		running.Run(t, router)
 
-		msg := delivery("e1")
-		b.send(t, orders, msg)
-		requireAcked(t, msg)
+		b.store(t, "e1")
 		require.Eventually(t, "the second attempt has its effect", func() bool {
 			return db.Count(t, "effects") == 1
 		})

@@ -18,10 +18,7 @@ func (p *process) awaitPauses(t *testing.T, operator *inbox.Inbox) {
 
 	const probe = "probe"
 
-	b := newBroker()
-	sub, err := p.Subscriber(probe, b, inbox.WithStoreOnFailure())
-	require.OK(t, err)
-
+	sub, b := newSubscriber(t, p.Inbox, probe, inbox.WithStoreOnFailure())
 	dispatched := subscribe(t, sub, orders)
 	require.OK(t, operator.Pause(t.Context(), probe))
 
@@ -48,13 +45,9 @@ func TestPause(t *testing.T) {
 
 	testdb.ForEachDialect(t, "has a consumer take no more messages, in every process, while storing goes on", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "running")
-		running := p.next(t)
+		running := p.receive(t, "running")
 
-		other, err := p.Subscriber("archive", newBroker())
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, closeAsync(t, other)) })
-
+		other, _ := newSubscriber(t, p.Inbox, "archive")
 		archived := subscribe(t, other, "archived")
 		operator := db.New(t)
 
@@ -72,9 +65,7 @@ func TestPause(t *testing.T) {
 		require.OK(t, operator.Pause(t.Context(), billing)) // which changes nothing
 		p.awaitPauses(t, operator)
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
-		require.Equal(t, "paused consumers", stats.Paused, []string{billing})
+		require.Equal(t, "paused consumers", statsOf(t, p.Inbox).Paused, []string{billing})
 
 		running.Ack()
 		p.store(t, "late1", "late2")

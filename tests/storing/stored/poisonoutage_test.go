@@ -13,17 +13,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// stalledTopic is a publisher that waits until the channel is closed.
-type stalledTopic chan struct{}
-
-func (s stalledTopic) Publish(string, ...*message.Message) error {
-	<-s
-
-	return nil
-}
-
-func (stalledTopic) Close() error { return nil }
-
 func TestQueuedPoisonCopies(t *testing.T) {
 	t.Parallel()
 
@@ -32,8 +21,12 @@ func TestQueuedPoisonCopies(t *testing.T) {
 		remote.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = time.Hour, time.Hour })
 		ib := remote.New(t)
 
-		stalled := make(stalledTopic)
-		publisher, err := ib.Publisher("poison", stalled)
+		stalled := make(chan struct{})
+		publisher, err := ib.Publisher("poison", running.PublisherFunc(func(string, ...*message.Message) error {
+			<-stalled
+
+			return nil
+		}))
 		require.OK(t, err)
 
 		broker := running.NewBroker()
@@ -50,10 +43,7 @@ func TestQueuedPoisonCopies(t *testing.T) {
 		plugIn := line.Unplug()
 		close(stalled)
 
-		closed := make(chan error, 1)
-		go func() { closed <- sub.Close() }()
-
-		require.OK(t, require.Await(t, "the shutdown", closed))
+		require.OK(t, closeAsync(t, sub))
 		require.Equal(t, "saved copies", db.Count(t, "inbox_outputs"), 3)
 
 		plugIn()

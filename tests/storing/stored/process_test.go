@@ -12,7 +12,9 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -33,7 +35,8 @@ var (
 // process is what one process of a service has: an inbox, and its subscriber on a broker, subscribed to orders.
 type process struct {
 	*inbox.Inbox
-	broker     *broker
+	*broker
+
 	subscriber message.Subscriber
 	messages   <-chan *message.Message
 
@@ -45,27 +48,23 @@ type process struct {
 func start(t testing.TB, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *process {
 	t.Helper()
 
-	b := newBroker()
-	sub, err := ib.Subscriber(billing, b, append([]inbox.SubscriberOption{inbox.WithConcurrency(16)}, opts...)...)
-	require.OK(t, err)
-
-	return subscribed(t, &process{Inbox: ib, broker: b, subscriber: sub})
-}
-
-// startBacklog has a broker without messages.
-func startBacklog(t testing.TB, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *process {
-	t.Helper()
-
-	return start(t, ib, opts...)
-}
-
-func subscribed(t testing.TB, p *process) *process {
-	t.Helper()
-
-	p.messages = subscribe(t, p.subscriber, orders)
+	sub, b := newSubscriber(t, ib, billing, append([]inbox.SubscriberOption{inbox.WithConcurrency(16)}, opts...)...)
+	p := &process{Inbox: ib, broker: b, subscriber: sub, messages: subscribe(t, sub, orders)}
 	t.Cleanup(func() { p.close(t) })
 
 	return p
+}
+
+// newSubscriber returns a subscriber on a broker of its own, and closes the subscriber after the test.
+func newSubscriber(t testing.TB, ib *inbox.Inbox, consumer string, opts ...inbox.SubscriberOption) (message.Subscriber, *broker) {
+	t.Helper()
+
+	b := newBroker()
+	sub, err := ib.Subscriber(consumer, b, opts...)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, closeAsync(t, sub)) })
+
+	return sub, b
 }
 
 func subscribe(t testing.TB, sub message.Subscriber, topic string) <-chan *message.Message {
@@ -96,21 +95,24 @@ func (p *process) close(t testing.TB) {
 func closeAsync(t testing.TB, sub message.Subscriber) error {
 	t.Helper()
 
-	closed := make(chan error, 1)
-
-	go func() { closed <- sub.Close() }()
-
-	return require.Await(t, "the subscriber to close", closed)
+	return require.Await(t, "the subscriber to close", running.Go(sub.Close))
 }
 
-// store returns when the events are stored, one after the other.
-func (p *process) store(t testing.TB, ids ...string) {
+// crash closes a process as if it had died while it handled an event: the attempt counts, and its lease has expired.
+func (p *process) crash(t testing.TB, db *testdb.DB, id string) {
+	t.Helper()
+	steal(t, db, id, time.Hour)
+	p.close(t)
+	setDue(t, db, id, -time.Second)
+}
+
+func (p *process) forget(t testing.TB, id string) (known bool) {
 	t.Helper()
 
-	for _, msg := range deliveries(ids...) {
-		p.broker.send(t, orders, msg)
-		requireAcked(t, msg)
-	}
+	known, err := p.Forget(t.Context(), eventOf(id))
+	require.OK(t, err)
+
+	return known
 }
 
 // next returns the message that is dispatched next. Unlike a handler it leaves the answer to the test.
@@ -125,6 +127,23 @@ func (p *process) next(t testing.TB) *message.Message {
 	p.inHand = append(p.inHand, msg)
 
 	return msg
+}
+
+// receive stores an event, and returns the message that is dispatched next.
+func (p *process) receive(t testing.TB, id string) *message.Message {
+	t.Helper()
+	p.store(t, id)
+
+	return p.next(t)
+}
+
+// requireEnd fails unless the channel is closed without a further message.
+func requireEnd(t testing.TB, messages <-chan *message.Message) {
+	t.Helper()
+
+	if msg := require.Await(t, "the end of the messages", messages); msg != nil {
+		t.Errorf("got message %q", msg.UUID)
+	}
 }
 
 func nextOf(t testing.TB, messages <-chan *message.Message) *message.Message {
@@ -170,9 +189,32 @@ func write(db *testdb.DB, msg *message.Message, then error) error {
 	})
 }
 
+// writeAndAck does what a handler does that succeeds.
+func writeAndAck(t testing.TB, db *testdb.DB, msg *message.Message) {
+	t.Helper()
+	require.OK(t, write(db, msg, nil))
+	msg.Ack()
+}
+
+// writeInMiddleware delivers a message to a handler that writes its effect behind the inbox's middleware.
+func writeInMiddleware(ib *inbox.Inbox, db *testdb.DB, msg *message.Message) error {
+	_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })(msg)
+
+	return err
+}
+
+// returnInMiddleware delivers a message to a handler that only returns result behind the inbox's middleware.
+func returnInMiddleware(ib *inbox.Inbox, msg *message.Message, result error) error {
+	return fixture.Handle(ib, msg, func(context.Context) error { return result })
+}
+
 func insertEffect(db *testdb.DB, tx *sql.Tx, name string) error {
 	return db.WriteEffect(context.Background(), tx, name)
 }
+
+func eventOf(id string) inbox.Event { return inbox.Event{Consumer: billing, Source: orders, ID: id} }
+
+func eventKey(id string) inbox.Key { return inbox.KeyOf(eventOf(id)) }
 
 // numbered returns prefix1, prefix2 and so on.
 func numbered(prefix string, n int) []string {

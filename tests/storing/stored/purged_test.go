@@ -18,9 +18,7 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 
 	testdb.ForEachDialect(t, "is handled once, as a new event", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		db.Exec(t, "DELETE FROM "+db.Table("inbox"))
 		require.OK(t, write(db, msg, nil))
 		require.ErrorNames(t, write(db, msg, nil), "second InTx")
@@ -31,9 +29,7 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 
 	testdb.ForEachDialect(t, "is a dead letter if it fails", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		db.Exec(t, "DELETE FROM "+db.Table("inbox"))
 		require.ErrorIs(t, write(db, msg, errBroken), errBroken)
 		msg.Nack()
@@ -51,7 +47,7 @@ func TestAnUnprocessedEventWhoseMessageIsGone(t *testing.T) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.requireDispatched(t, "e1")
-		require.Eventually(t, "the message is complete", func() bool { return unfinished(t, db) == 0 })
+		db.AwaitEmptyQueue(t)
 		db.Exec(t, "UPDATE "+db.Table("inbox")+" SET processed_at = NULL")
 		p.store(t, "e1")
 		p.requireDispatched(t, "e1")
@@ -106,8 +102,7 @@ func TestAnEventWhoseTransactionIsStillCommitting(t *testing.T) {
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, name, func(t *testing.T, db *testdb.DB) {
 			p := start(t, db.New(t), retryAtOnce, inbox.WithMaxAttempts(1))
-			p.store(t, "e1")
-			msg := p.next(t)
+			msg := p.receive(t, "e1")
 
 			committing, err := db.Begin()
 			require.OK(t, err)

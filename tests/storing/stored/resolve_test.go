@@ -29,8 +29,7 @@ func TestCancel(t *testing.T) {
 
 		delayed := delivery("b1")
 		delay.Message(delayed, delay.For(time.Hour))
-		p.broker.send(t, orders, delayed)
-		requireAcked(t, delayed)
+		p.deliver(t, orders, delayed)
 
 		requireChanged(t, 3, p.Cancel, "a1", "a2", "b1", "b1")
 		p.store(t, "a1", "a2", "b1")
@@ -40,9 +39,7 @@ func TestCancel(t *testing.T) {
 
 	testdb.ForEachDialect(t, "fences a handler whose lease has expired", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithLease(time.Hour))
-		p.store(t, "e1")
-
-		stalled := p.next(t)
+		stalled := p.receive(t, "e1")
 		setDue(t, db, "e1", -time.Minute)
 		requireChanged(t, 1, p.Cancel, "e1")
 		p.store(t, "e1")
@@ -55,9 +52,7 @@ func TestCancel(t *testing.T) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 		p.die(t, db, "e1")
-		p.store(t, "e2")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e2")
 		_, err := p.Middleware(message.PassthroughHandler)(msg)
 		require.OK(t, err)
 		msg.Nack()
@@ -249,8 +244,7 @@ func TestRequeueEdited(t *testing.T) {
 
 		msg := p.next(t)
 		require.Equal(t, "payload", string(msg.Payload), "right\x00\xff")
-		_, err := p.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })(msg)
-		require.OK(t, err)
+		require.OK(t, writeInMiddleware(p.Inbox, db, msg))
 		msg.Ack()
 		awaitFinished(t, db, "e1")
 		requireRecorded(t, db, 1)

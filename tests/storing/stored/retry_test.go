@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -74,9 +74,7 @@ func TestRetry(t *testing.T) {
 
 		refuses := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, gobreaker.ErrOpenState })
 		p := start(t, db.New(t), inbox.WithBackoff(initial, 10*time.Second))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 
 		for refusals, pause := 1, initial; pause < 20*initial; refusals++ {
 			if refusals > most {
@@ -240,7 +238,7 @@ func TestRetry(t *testing.T) {
 			return nil, errors.New("out of paper")
 		}), "out of paper")
 		require.Equal(t, "last error", fail(func(*message.Message) ([]*message.Message, error) { panic("oops") }), "handler panicked: oops")
-		require.Equal(t, "hooks", c.take(), []string{"failed billing e1: out of paper", "failed billing e1: handler panicked: oops"})
+		require.Equal(t, "hooks", c.Take(), []string{"failed billing e1: out of paper", "failed billing e1: handler panicked: oops"})
 
 		_, err := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(message.NewMessage("e2", nil))
 		require.ErrorIs(t, err, errBroken) // of a message that is not stored
@@ -248,9 +246,7 @@ func TestRetry(t *testing.T) {
 
 	testdb.ForEachDialect(t, "a handler that ends its goroutine is called again", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		go func() {
 			_, _ = inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) {
 				runtime.Goexit()
@@ -266,16 +262,13 @@ func TestRetry(t *testing.T) {
 	testdb.ForEachDialect(t, "one delivery counts as one attempt, however often it fails inside", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		p := start(t, ib, retryNever)
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		for range 3 {
 			require.ErrorIs(t, write(db, msg, errBroken), errBroken)
 		}
 
 		for range 3 { // as a Retry outside of the inbox does
-			_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(msg)
-			require.ErrorIs(t, err, errBroken)
+			require.ErrorIs(t, returnInMiddleware(ib, msg, errBroken), errBroken)
 		}
 
 		msg.Nack()
@@ -289,13 +282,13 @@ func TestManyFirstAttemptsThatFailTogether(t *testing.T) {
 	testdb.ForEachDialect(t, "do not keep the next ones from being leased", pollingOften(func(t *testing.T, db *testdb.DB) {
 		const messages = 20
 
-		logger := watermill.NewCaptureLogger()
-		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithStoreOnFailure(), inbox.WithConcurrency(1), inbox.WithBackoff(time.Millisecond, time.Millisecond))
+		logger := fixture.NewLog()
+		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithStoreOnFailure(), inbox.WithConcurrency(1), retryAtOnce)
 
 		var first []*message.Message
 
 		for i := range messages {
-			p.broker.send(t, orders, delivery(fmt.Sprint("e", i)))
+			p.send(t, orders, delivery(fmt.Sprint("e", i)))
 			first = append(first, p.next(t))
 		}
 
@@ -307,11 +300,8 @@ func TestManyFirstAttemptsThatFailTogether(t *testing.T) {
 			p.next(t).Ack()
 		}
 
-		for i := range messages {
-			awaitFinished(t, db, fmt.Sprint("e", i))
-		}
-
-		require.Equal(t, "errors", len(logger.Captured()[watermill.ErrorLogLevel]), 0)
+		awaitFinished(t, db, running.Numbered("e%d", messages)...)
+		logger.RequireWarnings(t)
 	}))
 }
 
@@ -319,16 +309,14 @@ func TestNackAfterInTx(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "repeats nothing, and is logged", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		p := start(t, db.New(t, inbox.WithLogger(logger)))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.OK(t, write(db, msg, nil))
 		msg.Nack()
 		awaitFinished(t, db, "e1")
 		require.Eventually(t, "the log tells of the middleware", func() bool {
-			lines := logger.Captured()[watermill.ErrorLogLevel]
+			lines := logger.Errors()
 
 			return len(lines) == 1 && fixture.Matches(lines[0], "late-nack")
 		})

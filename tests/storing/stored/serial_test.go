@@ -35,7 +35,7 @@ func TestNoMessageOvertakesAMessageThatWasSlowToStore(t *testing.T) {
 		first, slow := p.next(t), delivery("e3")
 
 		db.Exec(t, "INSERT INTO "+hold+" VALUES (1)")
-		p.broker.send(t, orders, slow)
+		p.send(t, orders, slow)
 		awaitStoring("1.1 s")
 
 		first.Ack()
@@ -56,7 +56,7 @@ func TestABurstKeepsItsOrder(t *testing.T) {
 	testdb.ForEachDialect(t, "with one call at a time", func(t *testing.T, db *testdb.DB) {
 		p, ids := start(t, db.New(t), inbox.WithConcurrency(1)), numbered("e", 300)
 
-		p.broker.send(t, orders, deliveries(ids...)...)
+		p.send(t, orders, deliveries(ids...)...)
 		p.requireDispatched(t, ids...)
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -98,17 +99,14 @@ func TestSettings(t *testing.T) {
 	testdb.ForEach(t, onlySQLite, "of the broker's topic are initialized as without the inbox", func(t *testing.T, db *testdb.DB) {
 		b := &initialized{broker: newBroker()}
 		sub, err := db.New(t).Subscriber(billing, b)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		running.CloseLater(t, sub, err)
 
 		initializer, ok := sub.(message.SubscribeInitializer)
 		require.Equal(t, "can be initialized", ok, true)
 		require.OK(t, initializer.SubscribeInitialize(orders))
 		require.Equal(t, "topics", b.topics, []string{orders})
 
-		plain, err := db.New(t).Subscriber(billing, newBroker())
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, plain.Close()) })
+		plain, _ := newSubscriber(t, db.New(t), billing)
 		require.OK(t, plain.(message.SubscribeInitializer).SubscribeInitialize(orders))
 	})
 
@@ -151,21 +149,16 @@ func TestSettings(t *testing.T) {
 	testdb.ForEachDialect(t, "without tables have Subscribe return ErrNotMigrated and take nothing from the broker", pollingOften(func(t *testing.T, db *testdb.DB) {
 		ib := db.NewUnmigrated(t)
 
-		b := newBroker()
-		sub, err := ib.Subscriber(billing, b)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, closeAsync(t, sub)) })
+		sub, b := newSubscriber(t, ib, billing)
 
-		_, err = sub.Subscribe(context.Background(), orders)
+		_, err := sub.Subscribe(context.Background(), orders)
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
 		require.ErrorNames(t, err, billing, orders)
 
 		require.OK(t, ib.Migrate(t.Context()))
 
 		messages := subscribe(t, sub, orders)
-		sent := delivery("e1")
-		b.send(t, orders, sent)
-		requireAcked(t, sent)
+		b.store(t, "e1")
 		nextOf(t, messages).Ack()
 	}))
 }

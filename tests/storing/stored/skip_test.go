@@ -7,7 +7,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
@@ -143,18 +142,13 @@ func TestASkippedStepKeepsTheHandlersOtherWork(t *testing.T) {
 			s := serve(t, ib, func(_ int, msg *message.Message) ([]*message.Message, error) { return handler(msg) }, 0)
 
 			s.store(t, "work first", "skip first")
-			awaitFinished(t, db, "work first")
-			awaitFinished(t, db, "skip first")
-			db.RequireOnce(t, "work first", "skip first")
+			awaitOnce(t, db, "work first", "skip first")
 		}))
 	}
 
 	testdb.ForEachDialect(t, "a returned and a published message", pollingOften(func(t *testing.T, db *testdb.DB) {
-		ib, broker := db.New(t), gochannel.NewGoChannel(gochannel.Config{}, nil)
-		t.Cleanup(func() { require.OK(t, broker.Close()) })
-
-		published := running.Collect(t, broker, "receipts")
-		publisher, err := ib.Publisher("receipts", broker)
+		ib, receipts := db.New(t), new(running.Recorder)
+		publisher, err := ib.Publisher("receipts", receipts)
 		require.OK(t, err)
 
 		s := serve(t, ib, func(_ int, msg *message.Message) ([]*message.Message, error) {
@@ -171,7 +165,7 @@ func TestASkippedStepKeepsTheHandlersOtherWork(t *testing.T) {
 		}, 0)
 
 		s.store(t, "returns", "publishes")
-		require.Eventually(t, "both messages have gone out", func() bool { return len(s.invoices()) == 1 && len(published()) == 1 })
+		require.Eventually(t, "both messages have gone out", func() bool { return len(s.invoices.Messages()) == 1 && len(receipts.On("receipts")) == 1 })
 	}))
 }
 
@@ -212,8 +206,8 @@ func reusedMessage(whole *message.Message, payload string) *message.Message {
 func unusedPoisonQueue(t *testing.T) message.HandlerMiddleware {
 	t.Helper()
 
-	publisher := &flaky{Publisher: gochannel.NewGoChannel(gochannel.Config{}, nil)}
-	t.Cleanup(func() { require.Equal(t, "poisoned messages", int(publisher.calls.Load()), 0) })
+	publisher := new(running.Recorder)
+	t.Cleanup(func() { require.Equal(t, "poisoned messages", publisher.Calls(), 0) })
 
 	poisonQueue, err := middleware.PoisonQueue(publisher, "poison")
 	require.OK(t, err)

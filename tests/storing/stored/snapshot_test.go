@@ -65,9 +65,7 @@ func TestOldSnapshot(t *testing.T) {
 				ids = append(ids, fmt.Sprintf("%c%d", 'a'+key, i))
 			}
 
-			sent := deliveries(ids...)
-			p.broker.send(t, orders, sent...)
-			requireAcked(t, sent...)
+			p.deliver(t, orders, deliveries(ids...)...)
 		}
 
 		require.Eventually(t, "all is finished or dead", func() bool {

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -30,8 +28,7 @@ func mixed(t testing.TB, db *testdb.DB) *process {
 	p.die(t, db, "dead1")
 
 	p.store(t, "waiting1")
-	require.ErrorIs(t, write(db, p.next(t), errBroken), errBroken)
-	p.inHand[len(p.inHand)-1].Nack()
+	p.failNext(t, db, errBroken)
 	awaitRelease(t, db, "waiting1")
 
 	p.store(t, "leased1")
@@ -41,21 +38,24 @@ func mixed(t testing.TB, db *testdb.DB) *process {
 	return p
 }
 
+func statsOf(t testing.TB, ib *inbox.Inbox) inbox.Stats {
+	t.Helper()
+
+	stats, err := ib.Stats(t.Context())
+	require.OK(t, err)
+
+	return stats
+}
+
 func TestStats(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "count the unfinished events of each consumer by state", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := mixed(t, db)
 
-		b := newBroker()
-		sub, err := p.Subscriber("archive", b, inbox.WithConcurrency(1))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, closeAsync(t, sub)) })
-
+		sub, b := newSubscriber(t, p.Inbox, "archive", inbox.WithConcurrency(1))
 		messages := subscribe(t, sub, orders)
-		sent := delivery("a1")
-		b.send(t, orders, sent)
-		requireAcked(t, sent)
+		b.store(t, "a1")
 
 		msg := nextOf(t, messages)
 		t.Cleanup(func() { msg.Ack() })
@@ -70,8 +70,7 @@ func TestStats(t *testing.T) {
 			db.Exec(t, "UPDATE "+db.Table("inbox")+" SET received_at = "+age+" WHERE event_id = $1", id)
 		}
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
+		stats := statsOf(t, p.Inbox)
 		require.Equal(t, "number of consumers", len(stats.Consumers), 2)
 
 		for i, within := range []struct{ least, most time.Duration }{{0, time.Minute}, {time.Hour, time.Hour + time.Minute}} {
@@ -94,42 +93,31 @@ func TestStats(t *testing.T) {
 		p.requireDispatched(t, "e1")
 		awaitFinished(t, db, "e1")
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
-		require.Equal(t, "number of consumers", len(stats.Consumers), 0)
+		require.Equal(t, "number of consumers", len(statsOf(t, p.Inbox).Consumers), 0)
 
 		p.store(t, "e2")
 		p.die(t, db, "e2")
 
-		stats, err = p.Stats(t.Context())
-		require.OK(t, err)
-		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Dead: 1}})
+		require.Equal(t, "counts", statsOf(t, p.Inbox).Consumers, []inbox.ConsumerStats{{Consumer: billing, Dead: 1}})
 	}))
 
 	testdb.ForEachDialect(t, "give no age to a new event that its handler has put off", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.ErrorIs(t, inbox.RetryAfter(msg.Context(), 10*time.Minute, errBroken), errBroken)
 		msg.Nack()
 		awaitRelease(t, db, "e1")
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
-		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Waiting: 1}})
+		require.Equal(t, "counts", statsOf(t, p.Inbox).Consumers, []inbox.ConsumerStats{{Consumer: billing, Waiting: 1}})
 	}))
 
 	testdb.ForEachDialect(t, "take a lease that has ended for an attempt that waits", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 		p.next(t)
-		steal(t, db, "e1", time.Hour)
-		p.close(t)
-		setDue(t, db, "e1", -time.Second)
+		p.crash(t, db, "e1")
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
+		stats := statsOf(t, p.Inbox)
 
 		stats.Consumers[0].OldestUnprocessed = 0
 		require.Equal(t, "counts", stats.Consumers, []inbox.ConsumerStats{{Consumer: billing, Waiting: 1}})
@@ -199,8 +187,7 @@ func TestStatsOfTables(t *testing.T) {
 				db.Backend(t).Exec(t, "ANALYZE TABLE inbox, inbox_steps")
 			}
 
-			stats, err := p.Stats(t.Context())
-			require.OK(t, err)
+			stats := statsOf(t, p.Inbox)
 			require.Equal(t, "partitions", stats.Partitions, 0)
 
 			return stats.Bytes
@@ -209,8 +196,7 @@ func TestStatsOfTables(t *testing.T) {
 		before := size()
 
 		for i := range 300 {
-			_, err := p.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(delivery(fmt.Sprint("e", i)))
-			require.OK(t, err)
+			require.OK(t, returnInMiddleware(p.Inbox, delivery(fmt.Sprint("e", i)), nil))
 		}
 
 		after := size()

@@ -8,33 +8,32 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // sendTogether has messages in flight at once: while the storing of a first event is held up, they gather behind it. The
 // process needs as many subscriptions to its broker as there are messages.
-func sendTogether(t testing.TB, db *testdb.DB, p *process, messages ...*message.Message) (first *message.Message) {
+func sendTogether(t testing.TB, db *testdb.DB, p *process, messages ...*message.Message) {
 	t.Helper()
 
 	awaitHeld, release := holdStores(t, db)
-	first = delivery("first")
+	first := delivery("first")
 	before := int(p.broker.taken.Load())
 
-	p.broker.send(t, orders, first)
+	p.send(t, orders, first)
 	awaitHeld()
-	p.broker.send(t, orders, messages...)
-	p.broker.awaitTaken(t, before+1+len(messages))
+	p.send(t, orders, messages...)
+	p.awaitTaken(t, before+1+len(messages))
 
 	for _, msg := range append(messages, first) {
-		if isAnswered(msg) {
+		if running.IsAnswered(msg) {
 			t.Errorf("message %q is answered before the transaction is committed", msg.UUID)
 		}
 	}
 
 	release()
 	requireAcked(t, first)
-
-	return first
 }
 
 func TestStore(t *testing.T) {
@@ -87,7 +86,7 @@ func TestStore(t *testing.T) {
 		requireAcked(t, messages...)
 		p.close(t) // so that nothing of it is in memory
 
-		heir, got := startBacklog(t, another(t, db).New(t), inbox.WithConcurrency(len(payloads))), make(map[string]string)
+		heir, got := start(t, another(t, db).New(t), inbox.WithConcurrency(len(payloads))), make(map[string]string)
 		for range payloads {
 			msg := heir.next(t)
 			got[msg.UUID] = string(msg.Payload)
@@ -106,9 +105,7 @@ func TestStore(t *testing.T) {
 
 	testdb.ForEachDialect(t, "a stored event is on record as not processed until its message is acked", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		p.store(t, "e1")
-
-		msg := p.next(t)
+		msg := p.receive(t, "e1")
 		require.Equal(t, "processed", isProcessed(t, db, "e1"), false)
 		require.Equal(t, "attempts", stored(t, db, "e1").attempts, 1)
 
@@ -118,12 +115,10 @@ func TestStore(t *testing.T) {
 
 	testdb.ForEachDialect(t, "an ack of the broker's message does not end the message that is dispatched", pollingOften(func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
-		sent := delivery("e1")
-		p.broker.send(t, orders, sent)
-		requireAcked(t, sent)
+		p.store(t, "e1")
 
 		msg := p.next(t)
-		require.Equal(t, "answered", isAnswered(msg), false)
+		require.Equal(t, "answered", running.IsAnswered(msg), false)
 		require.OK(t, msg.Context().Err())
 		require.Equal(t, "payload", string(msg.Payload), "payload of e1")
 	}))
@@ -133,8 +128,7 @@ func TestStore(t *testing.T) {
 		msg := delivery("e1")
 		msg.Metadata = message.Metadata{"event_source": "shop", "event_type": "OrderPlaced"}
 
-		p.broker.send(t, orders, msg)
-		requireAcked(t, msg)
+		p.deliver(t, orders, msg)
 		require.Equal(t, "matching rows", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")+` WHERE consumer = 'billing'
 			AND source = 'shop' AND event_id = 'e1' AND event_type = 'OrderPlaced'
 			AND received_at IS NOT NULL AND processed_at IS NULL`), 1)

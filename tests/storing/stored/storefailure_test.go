@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -37,7 +37,7 @@ func TestStoreFailure(t *testing.T) {
 
 	// watermill 184, 192, 265
 	testdb.ForEachDialect(t, "a message without an id becomes a dead letter, and is logged", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(4))
 		good, bad := deliveries("e1", "e2"), delivery("")
 
@@ -49,7 +49,7 @@ func TestStoreFailure(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "a function of the user's that panics makes a dead letter of its message alone", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		id := func(msg *message.Message) string {
 			if msg.UUID == "bad" {
 				panic("cannot parse")
@@ -75,7 +75,7 @@ func TestStoreFailure(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "a message that is too large is nacked alone, with the limit in the log", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(4))
 		good, bad := deliveries("e1", "e2"), message.NewMessage("bad", huge[:])
 
@@ -95,7 +95,7 @@ func TestStoreFailure(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "a message that the database refuses is nacked alone, with the reason in the log", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(8))
 		refuse(t, db, "INSERT", "inbox", "NEW.event_id = 'bad'")
 
@@ -114,7 +114,7 @@ func TestStoreFailure(t *testing.T) {
 
 		ids := numbered("e", 3)
 		refused := deliveries(ids...)
-		p.broker.send(t, orders, refused...)
+		p.send(t, orders, refused...)
 		requireNacked(t, refused...)
 		repair()
 		requireRecorded(t, db, 0)
@@ -126,10 +126,10 @@ func TestStoreFailure(t *testing.T) {
 	testdb.ForEachDialect(t, "a commit that fails nacks the messages and loses nothing", pollingOften(func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 		failing, repair := failCommits(t, db)
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		requireNothingLost(t, start(t, failing.New(t, inbox.WithLogger(logger)), inbox.WithIngest(3)), db, repair)
 
-		if len(errorsIn(logger)) == 0 {
+		if len(logger.Errors()) == 0 {
 			t.Error("nothing is logged")
 		}
 	}))
@@ -150,52 +150,35 @@ func TestStoreFailure(t *testing.T) {
 
 		ids := numbered("e", 3)
 		refused := deliveries(ids...)
-		p1.broker.send(t, orders, refused...)
+		p1.send(t, orders, refused...)
 		requireNacked(t, refused...)
 		p2.requireRedelivered(t, ids)
 	}))
 
 	testdb.ForEachDialect(t, "a broker that refuses the subscription is an error, and one that ends by itself ends the messages", pollingOften(func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib := db.New(t, inbox.WithLogger(logger))
 		refusal := errors.New("no such queue")
 
-		sub, err := ib.Subscriber(billing, refusing{refusal})
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		refusing := running.SubscriberFunc(func(context.Context, string) (<-chan *message.Message, error) { return nil, refusal })
+		sub, err := ib.Subscriber(billing, refusing)
+		running.CloseLater(t, sub, err)
 
 		_, err = sub.Subscribe(t.Context(), orders)
 		require.ErrorIs(t, err, refusal)
 		require.ErrorNames(t, err, billing, orders)
 
 		ending := newBroker()
-		sub, err = ib.Subscriber(billing, onlySubscribe{ending})
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		sub, err = ib.Subscriber(billing, running.SubscriberFunc(ending.Subscribe)) // which leaves closing to the test
+		running.CloseLater(t, sub, err)
 
 		messages := subscribe(t, sub, orders)
 		require.OK(t, ending.Close())
-
-		if msg := require.Await(t, "the end of the messages", messages); msg != nil {
-			t.Errorf("got message %q", msg.UUID)
-		}
+		requireEnd(t, messages)
 
 		requireLogged(t, logger, "the broker's", orders)
 	}))
 }
-
-// refusing is a broker that lets nobody subscribe.
-type refusing struct{ err error }
-
-func (r refusing) Subscribe(context.Context, string) (<-chan *message.Message, error) {
-	return nil, r.err
-}
-func (refusing) Close() error { return nil }
-
-// onlySubscribe leaves closing to the test.
-type onlySubscribe struct{ *broker }
-
-func (onlySubscribe) Close() error { return nil }
 
 // Another process handles the event in same-transaction mode, as while a service moves to store-then-process.
 func TestStoreOfAnEventThatIsBeingHandledElsewhere(t *testing.T) {
@@ -206,19 +189,18 @@ func TestStoreOfAnEventThatIsBeingHandledElsewhere(t *testing.T) {
 		t.Helper()
 
 		ib := another(t, db).New(t, fixture.Consumer(billing))
-		begun, ends, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+		begun, ends := make(chan struct{}), make(chan struct{})
 		msg := delivery(id)
 		msg.Metadata.Set("event_source", orders)
 
-		go func() {
-			_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+		done := running.Go(func() error {
+			return fixture.Handle(ib, msg, func(context.Context) error {
 				close(begun)
 				<-ends
 
-				return nil, nil
-			})(msg)
-			done <- err
-		}()
+				return nil
+			})
+		})
 
 		require.Await(t, "the handler elsewhere", begun)
 
@@ -233,9 +215,9 @@ func TestStoreOfAnEventThatIsBeingHandledElsewhere(t *testing.T) {
 		busy, proceed := handle(t, db, "k1")
 		others := deliveries("k2", "k3", "e1", "4")
 
-		p.broker.send(t, orders, append([]*message.Message{others[0], busy}, others[1:]...)...)
+		p.send(t, orders, append([]*message.Message{others[0], busy}, others[1:]...)...)
 		requireAcked(t, others...)
-		require.Equal(t, "the event is acked, or nacked", isAnswered(busy), false)
+		require.Equal(t, "the event is acked, or nacked", running.IsAnswered(busy), false)
 		proceed()
 		requireAcked(t, busy)
 		require.Equal(t, "stored messages", unfinished(t, db), len(others))
@@ -248,11 +230,11 @@ func TestStoreOfAnEventThatIsBeingHandledElsewhere(t *testing.T) {
 			return db.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%' || $1 || '%'", db.Schema)
 		}
 
-		p.broker.send(t, orders, busy)
+		p.send(t, orders, busy)
 		p.next(t).Nack()
 		require.Eventually(t, "the store waits", func() bool { return waiting() > 0 })
 		require.Eventually(t, "it makes a pause", func() bool { return waiting() == 0 })
-		require.Equal(t, "the event is acked, or nacked", isAnswered(busy), false)
+		require.Equal(t, "the event is acked, or nacked", running.IsAnswered(busy), false)
 		proceed()
 		requireAcked(t, busy)
 		require.Equal(t, "stored messages", unfinished(t, db), 0)
@@ -282,7 +264,7 @@ func TestStoreWithoutAnAnswer(t *testing.T) {
 
 		awaitHeld, release := holdStores(t, db)
 		sent := delivery("e2")
-		p.broker.send(t, orders, sent)
+		p.send(t, orders, sent)
 		awaitHeld()
 		w.Cut()
 		release()
@@ -295,7 +277,7 @@ func TestStoreWithoutAnAnswer(t *testing.T) {
 		p, w := startOn(t, db, inbox.WithStoreOnFailure())
 		awaitHeld, release := holdStores(t, db)
 		sent := delivery("e1")
-		p.broker.send(t, orders, sent)
+		p.send(t, orders, sent)
 
 		msg := p.next(t)
 		require.ErrorIs(t, inbox.Reject(msg.Context(), errBroken), errBroken)
@@ -304,6 +286,6 @@ func TestStoreWithoutAnAnswer(t *testing.T) {
 		w.Cut()
 		release()
 		requireAcked(t, sent)
-		require.Equal(t, "attempts", awaitRow(t, db, "e1", "it is a dead letter", func(r row) bool { return r.dead }).attempts, 1)
+		require.Equal(t, "attempts", awaitDead(t, db, "e1").attempts, 1)
 	})
 }

@@ -2,13 +2,13 @@ package stored_test
 
 import (
 	"errors"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -42,9 +42,7 @@ func TestStrictOrder(t *testing.T) {
 		p.store(t, "1") // has no ordering key
 		p.die(t, db, "1")
 
-		stats, err := p.Stats(t.Context())
-		require.OK(t, err)
-		require.Equal(t, "blocked keys", stats.Consumers[0].BlockedKeys, 1)
+		require.Equal(t, "blocked keys", statsOf(t, p.Inbox).Consumers[0].BlockedKeys, 1)
 		require.Equal(t, "blocking", keysOf(testdb.Entries(t, p, inbox.Filter{State: inbox.StateDead, Blocking: true})), []inbox.Key{eventKey("a1")})
 
 		tool := another(t, db).New(t) // knows no options
@@ -78,10 +76,7 @@ func TestStrictOrder(t *testing.T) {
 		p.die(t, db, "a1", "1")
 		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET dead_at = "+at(db, -2*time.Hour)+" WHERE dead_at IS NOT NULL")
 
-		var upkeep sync.WaitGroup
-
-		upkeep.Go(func() { _ = p.Run(t.Context()) })
-		t.Cleanup(upkeep.Wait)
+		fixture.StartUpkeep(t, p.Inbox)
 		awaitFinished(t, db, "1")
 		require.Equal(t, "a1 blocks", p.details(t, "a1").Blocking, true)
 	}))
@@ -96,7 +91,7 @@ func TestStrictOrder(t *testing.T) {
 		})))
 		p.store(t, "a1", "a2", "a3", "a4")
 		p.requireDispatched(t, "a1", "a2")
-		require.Eventually(t, "a3 is dead", func() bool { return len(testdb.Dead(t, p)) == 1 })
+		testdb.AwaitDead(t, p, 1)
 		requireBlocked(t, db, "a4")
 
 		e := testdb.Entries(t, p, inbox.Filter{Keys: keysOf(testdb.Dead(t, p))})[0]

@@ -90,6 +90,13 @@ func awaitRelease(t testing.TB, db *testdb.DB, id string) row {
 	return awaitRow(t, db, id, id+" is given back", func(r row) bool { return r.owner == "" })
 }
 
+// awaitDead returns the row once it is a dead letter.
+func awaitDead(t testing.TB, db *testdb.DB, id string) row {
+	t.Helper()
+
+	return awaitRow(t, db, id, id+" is dead", func(r row) bool { return r.dead })
+}
+
 func isFinished(t testing.TB, db *testdb.DB, id string) bool {
 	t.Helper()
 
@@ -111,6 +118,13 @@ func awaitFinished(t testing.TB, db *testdb.DB, ids ...string) {
 	for _, id := range ids {
 		require.Eventually(t, id+" is finished", func() bool { return isFinished(t, db, id) })
 	}
+}
+
+// awaitOnce waits until the events are finished. Each must have one effect, and no other event may have any.
+func awaitOnce(t testing.TB, db *testdb.DB, ids ...string) {
+	t.Helper()
+	awaitFinished(t, db, ids...)
+	db.RequireOnce(t, ids...)
 }
 
 func requireRecorded(t testing.TB, db *testdb.DB, want int) {
