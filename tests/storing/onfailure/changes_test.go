@@ -38,7 +38,7 @@ func TestAPauseWithoutAKey(t *testing.T) {
 			s := newShop(t, db)
 			require.OK(t, db.New(t).Pause(t.Context(), billing))
 
-			s.run(t, s.addHandler(test.opts...)).DeliverIDs(t, "a1", "a2")
+			s.newProcess(t).serve(t, s.handle, test.opts...).DeliverIDs(t, "a1", "a2")
 			require.Equal(t, "calls", s.callsOf(""), "")
 			require.Equal(t, "warnings", s.warningsNamed("pause-without-order"), test.warnings)
 		})

@@ -3,7 +3,6 @@ package onfailure_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -48,7 +48,7 @@ func (c crashSpec) run() error {
 		return err
 	}
 
-	sub, err := s.inbox.Subscriber(billing, silent{}, inbox.WithMaxAttempts(c.MaxAttempts), inbox.WithLease(30*time.Second))
+	sub, err := s.inbox.Subscriber(billing, running.NewBroker(), inbox.WithMaxAttempts(c.MaxAttempts), inbox.WithLease(30*time.Second))
 	if err != nil {
 		return err
 	}
@@ -111,21 +111,15 @@ func TestMessageThatKillsTheProcess(t *testing.T) {
 // storeBacklog stores n messages without handling them, and returns their ids.
 func (s *station) storeBacklog(t *testing.T, n int) (ids []string) {
 	t.Helper()
-	require.OK(t, s.inbox.Pause(t.Context(), billing))
 
-	sub, err := s.inbox.Subscriber(billing, s.broker)
-	require.OK(t, err)
+	ids = running.Numbered("e%d", n)
 
-	_, err = sub.Subscribe(t.Context(), orders)
-	require.OK(t, err)
-
-	for i := range n {
-		ids = append(ids, fmt.Sprint("e", i))
+	var backlog []*message.Message
+	for _, id := range ids {
+		backlog = append(backlog, newOrder(id))
 	}
 
-	s.deliver(t, ids...)
-	require.OK(t, sub.Close())
-	require.OK(t, s.inbox.Resume(t.Context(), billing))
+	fixture.StoreBacklog(t, s.inbox, backlog...)
 
 	return ids
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -61,7 +62,7 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 4 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 4)
 		s.RequireOnce(t, "e1")
 	})
 
@@ -84,7 +85,7 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 3 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 3)
 	})
 
 	forEachMode(t, "Reject only decides about the call of the handler in which it was called", func(t *testing.T, s *station) {
@@ -101,7 +102,7 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 3 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 3)
 		s.RequireOnce(t, "e1")
 	})
 
@@ -114,8 +115,7 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
-		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), "invalidOrder")
+		s.awaitDeadLetter(t, "invalidOrder")
 	})
 
 	forEachMode(t, "RetryAfter a date that is too far away does not retry at once", func(t *testing.T, s *station) {
@@ -143,9 +143,8 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "bad")
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
 
-		entry := s.dead(t)[0]
+		entry := s.awaitDeadLetter(t)
 		require.Equal(t, "runs", s.ran("bad"), 1)
 		require.Equal(t, "rejected", entry.Rejected, true)
 		require.Equal(t, "last error", entry.LastError, errNoCustomer.Error())
@@ -165,7 +164,7 @@ func TestHandlerThatDecides(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it is done", func() bool { return s.stored(t) == 0 && s.ran("e1") == 1 })
+		s.awaitDone(t, "e1", 1)
 		require.Equal(t, "dead letters", len(s.dead(t)), 0)
 		s.RequireOnce(t, "e1")
 	})
@@ -231,7 +230,7 @@ func TestDelayedMessages(t *testing.T) {
 		s.deliver(t, "e1")
 		require.OK(t, s.broker.Publish(orders, delayed("e2")))
 		s.deliver(t, "e3")
-		require.Eventually(t, "all are handled", func() bool { return s.ran("e3") == 1 && s.stored(t) == 0 })
+		s.awaitDone(t, "e3", 1)
 		s.RequireOnce(t, "e1", "e2", "e3")
 	}))
 
@@ -242,9 +241,7 @@ func TestDelayedMessages(t *testing.T) {
 		msg.Metadata[delay.DelayedUntilKey] = "tomorrow"
 
 		require.OK(t, s.broker.Publish(orders, msg))
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
-		require.Equal(t, "id", s.dead(t)[0].Event.ID, "e1")
-		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), delay.DelayedUntilKey)
+		require.Equal(t, "id", s.awaitDeadLetter(t, delay.DelayedUntilKey).Event.ID, "e1")
 	})
 }
 
@@ -269,7 +266,7 @@ func TestInTxInsideOfInTx(t *testing.T) {
 			}
 			s.start(t)
 			s.deliver(t, "e1")
-			require.Eventually(t, "it is handled", func() bool { return s.ran("e1") == 1 && s.stored(t) == 0 })
+			s.awaitDone(t, "e1", 1)
 			s.RequireOnce(t, "e1")
 		})
 	}
@@ -279,24 +276,22 @@ func TestWhatMiddlewaresOutsideDo(t *testing.T) {
 	t.Parallel()
 
 	forEachMode(t, "to the metadata is not stored if the handler fails", func(t *testing.T, s *station) {
-		s.outer = []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				if msg.Metadata.Get("encoding") == "" {
-					return nil, errors.New("the metadata is gone")
-				}
-
-				delete(msg.Metadata, "encoding")
-
-				return h(msg)
+		s.outer = []message.HandlerMiddleware{running.Before(func(msg *message.Message) error {
+			if msg.Metadata.Get("encoding") == "" {
+				return errors.New("the metadata is gone")
 			}
-		}}
+
+			delete(msg.Metadata, "encoding")
+
+			return nil
+		})}
 		s.opts, s.then = []inbox.SubscriberOption{inbox.WithMaxAttempts(3)}, failing(2)
 		s.start(t)
 
 		msg := message.NewMessage("e1", nil)
 		msg.Metadata.Set("encoding", "gzip")
 		require.OK(t, s.broker.Publish(orders, msg))
-		require.Eventually(t, "it is handled", func() bool { return s.ran("e1") == 2 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 2)
 		s.RequireOnce(t, "e1")
 	})
 
@@ -315,7 +310,7 @@ func TestWhatMiddlewaresOutsideDo(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it is handled", func() bool { return s.ran("e1") == 3 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 3)
 		s.RequireOnce(t, "e1")
 	})
 }

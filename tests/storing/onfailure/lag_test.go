@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -99,10 +100,7 @@ func TestPostponedEvents(t *testing.T) {
 				return s.Int(t, "SELECT count(last_error) FROM "+s.Table("inbox_payloads")) == 2
 			})
 
-			ended := make(chan error, 1)
-			go func() { ended <- s.inbox.Run(t.Context()) }()
-
-			t.Cleanup(func() { require.OK(t, <-ended) })
+			fixture.StartUpkeep(t, s.inbox)
 
 			var health inbox.Health
 

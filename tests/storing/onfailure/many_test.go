@@ -65,8 +65,7 @@ func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
 			}
 
 			deliveries.Wait()
-			require.Eventually(t, "all are handled", func() bool { return s.stored(t) == 0 })
-			s.RequireOnce(t, want...)
+			s.AwaitOnce(t, want...)
 		}))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -41,7 +42,7 @@ func TestWiringMistakes(t *testing.T) {
 
 	for warning, wire := range map[string]func(s *station){
 		"no-transaction": func(s *station) { s.outer = ignore("e1", "e2") },
-		"unkept-outputs": func(s *station) { s.pub = make(graveyard) },
+		"unkept-outputs": func(s *station) { s.pub = running.Failing(nil) },
 		"second-intx": func(s *station) {
 			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 				return nil, inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })

@@ -13,8 +13,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -65,11 +67,11 @@ func TestStepsOfAHandler(t *testing.T) {
 		s.then = s.charging(calls)
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 5 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 5)
 		require.Equal(t, "calls", calls, map[string]int{"charge": 1, "notify": 3})
 		s.RequireOnce(t, "e1")
 
-		for e, err := range s.inbox.Entries(t.Context(), inbox.Filter{Keys: []inbox.Key{inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: "e1"})}}) {
+		for e, err := range s.inbox.Entries(t.Context(), inbox.Filter{Keys: []inbox.Key{keyOf("e1")}}) {
 			require.OK(t, err)
 			require.Equal(t, "steps on record", e.Steps, []string{"charge", "notify"})
 		}
@@ -86,7 +88,7 @@ func TestStepsOfAHandler(t *testing.T) {
 		s.then = s.charging(calls)
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 5 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 5)
 		require.Equal(t, "calls", calls, map[string]int{"charge": 1, "notify": 3})
 		s.RequireOnce(t, "e1")
 	})
@@ -104,14 +106,13 @@ func TestStepsOfAHandler(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
 
 		advice := "SetMaxOpenConns"
 		if s.Engine == testdb.SQLite {
 			advice = "Subscriber"
 		}
 
-		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), "charge", advice)
+		s.awaitDeadLetter(t, "charge", advice)
 	}))
 
 	testdb.ForEachDialect(t, "need names of their own", withStation(func(t *testing.T, s *station) {
@@ -127,8 +128,7 @@ func TestStepsOfAHandler(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
-		require.ErrorNames(t, errors.New(s.dead(t)[0].LastError), "charge", "another step")
+		s.awaitDeadLetter(t, "charge", "another step")
 	}))
 
 	t.Run("are refused outside of a handler, and without a name or a function", func(t *testing.T) {
@@ -167,7 +167,7 @@ func (c childSpec) run() error {
 		return err
 	}
 
-	sub, err := s.inbox.Subscriber(billing, silent{}, inbox.WithLease(300*time.Millisecond))
+	sub, err := s.inbox.Subscriber(billing, running.NewBroker(), inbox.WithLease(300*time.Millisecond))
 	if err != nil {
 		return err
 	}
@@ -226,31 +226,13 @@ func note(file, line string) error {
 	return errors.Join(err, f.Close())
 }
 
-// silent is a broker without messages.
-type silent struct{}
-
-func (silent) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
-	messages := make(chan *message.Message)
-	context.AfterFunc(ctx, func() { close(messages) })
-
-	return messages, nil
-}
-
-func (silent) Close() error { return nil }
-
 func TestSIGKILLBetweenAnyTwoSteps(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "repeats none that is on record", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.stores = true
-
-		sub, err := s.inbox.Subscriber(billing, s.broker)
-		require.OK(t, err)
-
-		_, err = sub.Subscribe(t.Context(), orders)
-		require.OK(t, err)
+		_, stop := fixture.Subscribe(t, s.inbox, s.broker)
 		s.deliver(t, "e1")
-		require.OK(t, sub.Close())
+		stop()
 
 		calls := t.TempDir() + "/calls"
 

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,7 +40,10 @@ const (
 	orders  = "orders"
 )
 
-var errNoCustomer = errors.New("no such customer")
+var (
+	errNoCustomer = errors.New("no such customer")
+	errBrokerAway = errors.New("the broker is away")
+)
 
 // station is a service with one handler, which writes an effect and then does what then says.
 type station struct {
@@ -87,6 +89,12 @@ func failing(until int) func(run int, _ *message.Message) ([]*message.Message, e
 		return nil, nil
 	}
 }
+
+func invoicing(_ int, msg *message.Message) ([]*message.Message, error) {
+	return message.Messages{message.NewMessage("invoice of "+msg.UUID, nil)}, nil
+}
+
+func newOrder(id string) *message.Message { return message.NewMessage(id, []byte("order "+id)) }
 
 func (s *station) handle(msg *message.Message) ([]*message.Message, error) {
 	s.mu.Lock()
@@ -149,7 +157,7 @@ func (s *station) deliver(t *testing.T, ids ...string) {
 	t.Helper()
 
 	for _, id := range ids {
-		require.OK(t, s.broker.Publish(orders, message.NewMessage(id, []byte("order "+id))))
+		require.OK(t, s.broker.Publish(orders, newOrder(id)))
 	}
 }
 
@@ -169,9 +177,23 @@ func (s *station) stored(t *testing.T) int {
 func (s *station) dead(t *testing.T) []inbox.Entry {
 	t.Helper()
 
-	entries := testdb.Dead(t, s.inbox)
+	return testdb.Dead(t, s.inbox)
+}
 
-	return entries
+// awaitDone waits until the handler has run this often for an event, and nothing is stored.
+func (s *station) awaitDone(t *testing.T, id string, runs int) {
+	t.Helper()
+	require.Eventually(t, id+" is done", func() bool { return s.ran(id) == runs && s.stored(t) == 0 })
+}
+
+// awaitDeadLetter returns the only dead letter, whose last error must have these words.
+func (s *station) awaitDeadLetter(t *testing.T, words ...string) inbox.Entry {
+	t.Helper()
+
+	letter := testdb.AwaitDead(t, s.inbox, 1)[0]
+	require.Contains(t, letter.LastError, words...)
+
+	return letter
 }
 
 func TestMessagesThatSucceed(t *testing.T) {
@@ -216,7 +238,7 @@ func TestMessagesThatFail(t *testing.T) {
 		s.then = failing(4)
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 4 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 4)
 		s.deliver(t, "e1")
 		require.Equal(t, "runs", s.ran("e1"), 4)
 		s.RequireOnce(t, "e1")
@@ -234,7 +256,7 @@ func TestMessagesThatFail(t *testing.T) {
 		}
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 3 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 3)
 		s.RequireOnce(t, "e1")
 	}))
 
@@ -243,9 +265,8 @@ func TestMessagesThatFail(t *testing.T) {
 		s.then = failing(4)
 		s.start(t)
 		s.deliver(t, "bad")
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
 
-		entry := s.dead(t)[0]
+		entry := s.awaitDeadLetter(t)
 		require.Equal(t, "attempts", entry.Attempts, 3)
 		require.Equal(t, "runs", s.ran("bad"), 3)
 		require.Equal(t, "last error", entry.LastError, errNoCustomer.Error())
@@ -257,7 +278,7 @@ func TestMessagesThatFail(t *testing.T) {
 
 		_, err := s.inbox.Requeue(t.Context(), entry.Key)
 		require.OK(t, err)
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("bad") == 4 && s.stored(t) == 0 })
+		s.awaitDone(t, "bad", 4)
 		s.RequireOnce(t, "bad")
 	}))
 
@@ -266,7 +287,7 @@ func TestMessagesThatFail(t *testing.T) {
 		s.then = failing(2)
 		s.start(t)
 		s.deliver(t, "bad", "e1")
-		require.Eventually(t, "both are dead", func() bool { return len(s.dead(t)) == 2 })
+		testdb.AwaitDead(t, s.inbox, 2)
 		require.Equal(t, "runs", s.ran("bad"), 1)
 	}))
 
@@ -291,9 +312,8 @@ func TestMessagesThatFail(t *testing.T) {
 		slow := message.NewMessage("slow", nil)
 		slow.SetContext(ctx)
 		require.OK(t, s.broker.Publish(orders, slow))
-		require.Eventually(t, "it is dead", func() bool { return len(s.dead(t)) == 1 })
+		require.Equal(t, "last error", s.awaitDeadLetter(t).LastError, errNoCustomer.Error())
 		require.Equal(t, "runs", s.ran("slow"), 3)
-		require.Equal(t, "last error", s.dead(t)[0].LastError, errNoCustomer.Error())
 	}))
 
 	// As with the subscribers of brokers/ after a rebalance or a lost channel.
@@ -329,55 +349,27 @@ func TestMessagesThatFail(t *testing.T) {
 		s.start(t)
 		s.deliver(t, "", "e1")
 		s.RequireOnce(t, "e1")
-		require.Eventually(t, "one is dead", func() bool { return len(s.dead(t)) == 1 })
 
-		entry := s.dead(t)[0]
-		require.ErrorNames(t, errors.New(entry.LastError), inbox.ErrNoEventID.Error())
+		entry := s.awaitDeadLetter(t, inbox.ErrNoEventID.Error())
 		require.Equal(t, "payload", string(entry.Message.Payload), "order ")
 		require.Equal(t, "runs", s.ran(""), 0)
 	}))
 }
-
-// refusing is a publisher that fails some times.
-type refusing struct {
-	mu        sync.Mutex
-	left      int
-	published []string
-}
-
-func (p *refusing) Publish(_ string, messages ...*message.Message) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if p.left > 0 {
-		p.left--
-
-		return errors.New("the broker is away")
-	}
-
-	for _, msg := range messages {
-		p.published = append(p.published, msg.UUID)
-	}
-
-	return nil
-}
-
-func (*refusing) Close() error { return nil }
 
 func TestOutputsThatCannotBePublished(t *testing.T) {
 	t.Parallel()
 
 	// MassTransit 3791, 4990
 	testdb.ForEachDialect(t, "are published later, without running the handler again", withStation(func(t *testing.T, s *station) {
-		pub := &refusing{left: 3}
+		pub := new(running.Recorder)
+		pub.FailNext(3, errBrokerAway)
+
 		s.pub = pub
-		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			return message.Messages{message.NewMessage("invoice of "+msg.UUID, nil)}, nil
-		}
+		s.then = invoicing
 		s.start(t)
 		s.deliver(t, "e1")
-		require.Eventually(t, "the message is finished", func() bool { return s.ran("e1") == 1 && s.stored(t) == 0 })
-		require.Equal(t, "published", pub.published, []string{"invoice of e1"})
+		s.awaitDone(t, "e1", 1)
+		require.Equal(t, "published", pub.UUIDs(), []string{"invoice of e1"})
 		s.RequireOnce(t, "e1")
 	}))
 }
@@ -387,36 +379,21 @@ func TestLeftOversOfStoreThenProcess(t *testing.T) {
 
 	testdb.ForEachDialect(t, "are dispatched, too", withStation(func(t *testing.T, s *station) {
 		broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-		sub, err := s.inbox.Subscriber(billing, broker)
-		require.OK(t, err)
-		_, err = sub.Subscribe(context.Background(), orders)
-		require.OK(t, err)
+		_, stop := fixture.Subscribe(t, s.inbox, broker)
 		require.OK(t, broker.Publish(orders, message.NewMessage("e1", nil)))
-		require.OK(t, sub.Close())
+		stop()
 		require.Equal(t, "stored messages", s.stored(t), 1)
 
 		s.start(t)
-		require.Eventually(t, "it is finished", func() bool { return s.stored(t) == 0 })
-		s.RequireOnce(t, "e1")
+		s.AwaitOnce(t, "e1")
 	}))
 }
-
-// answers is a publisher that counts messages.
-type answers struct{ atomic.Int64 }
-
-func (a *answers) Publish(_ string, messages ...*message.Message) error {
-	a.Add(int64(len(messages)))
-
-	return nil
-}
-
-func (a *answers) Close() error { return nil }
 
 func TestRequestThatComesAgainIsAnsweredAgain(t *testing.T) {
 	t.Parallel()
 
 	forEachMode(t, "since the first answer may have been lost", func(t *testing.T, s *station) {
-		sent := &answers{}
+		sent := new(running.Recorder)
 		s.pub = sent
 		s.then = func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run == 1 {
@@ -427,11 +404,11 @@ func TestRequestThatComesAgainIsAnsweredAgain(t *testing.T) {
 		}
 		s.start(t)
 
-		for n := int64(1); n <= 3; n++ {
+		for n := 1; n <= 3; n++ {
 			request := message.NewMessage("e1", nil)
 			request.Metadata.Set(requestreply.OperationIDMetadataKey, fmt.Sprint(n))
 			require.OK(t, s.broker.Publish(orders, request))
-			require.Eventually(t, "it is answered", func() bool { return sent.Load() == n && s.stored(t) == 0 })
+			require.Eventually(t, "it is answered", func() bool { return len(sent.Messages()) == n && s.stored(t) == 0 })
 		}
 
 		require.Equal(t, "runs", s.ran("e1"), 2)
@@ -455,7 +432,7 @@ func TestMiddlewareOutsideThatCallsTheHandlerAgainGetsNoError(t *testing.T) {
 		s.start(t)
 		s.deliver(t, "e1")
 		require.OK(t, require.Await(t, "the result", errs))
-		require.Eventually(t, "nothing is stored", func() bool { return s.stored(t) == 0 })
+		s.AwaitEmptyQueue(t)
 		require.Equal(t, "runs", s.ran("e1"), 1)
 		s.RequireOnce(t, "e1")
 	})

@@ -28,7 +28,7 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 	for name, opts := range map[string][]inbox.Option{"alone": nil, "with batching": {inbox.WithBatching(8)}} {
 		testdb.ForEach(t, testdb.All, "until it succeeds, while other keys continue, "+name, func(t *testing.T, db *testdb.DB) {
 			s := newShop(t, db, "a2")
-			p := s.run(t, s.addHandler(holdByLetter...), opts...)
+			p := s.newProcess(t, opts...).serve(t, s.handle, holdByLetter...)
 
 			p.DeliverIDs(t, "a1", "a2", "b1", "a3", "b2", "a4", "a2", "a3", "a1")
 			require.Equal(t, "commits of a", s.commitsOf("a"), "a1")
@@ -47,7 +47,7 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 
 	testdb.ForEach(t, testdb.All, "in other processes, also if they store every message", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "a1")
-		first, second, storing := s.start(t), s.start(t), s.run(t, s.addHandler(byLetter))
+		first, second, storing := s.start(t), s.start(t), s.newProcess(t).serve(t, s.handle, byLetter)
 
 		first.DeliverIDs(t, "a1")
 		second.DeliverIDs(t, "a1", "a2") // as after a rebalance
@@ -61,14 +61,11 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 
 	testdb.ForEach(t, testdb.All, "against a handler that runs before its InTx", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "a1")
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			sub, err := p.inbox.Subscriber(billing, p.Broker, inbox.WithStoreOnFailure(), byLetter, retryByHand)
-			if err == nil {
-				r.AddConsumerHandler(billing, orders, sub, s.handle)
-			}
-
-			return err
-		})
+		p := s.newProcess(t)
+		sub, err := p.inbox.Subscriber(billing, p.Broker, inbox.WithStoreOnFailure(), byLetter, retryByHand)
+		require.OK(t, err)
+		p.router.AddConsumerHandler(billing, orders, sub, s.handle)
+		running.Run(t, p.router)
 
 		p.DeliverIDs(t, "a1", "a2", "b1")
 		require.Equal(t, "calls", s.callsOf("a"), "a1")
@@ -83,19 +80,15 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 		refusal := make(chan error, 1)
 		refusal <- errNoCustomer
 
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					if msg.UUID == "a3" && len(refusal) > 0 {
-						return nil, <-refusal
-					}
+		p := s.newProcess(t)
+		p.router.AddMiddleware(running.Before(func(msg *message.Message) error {
+			if msg.UUID == "a3" && len(refusal) > 0 {
+				return <-refusal
+			}
 
-					return h(msg)
-				}
-			})
-
-			return s.addHandler(holdByLetter...)(p, r)
-		})
+			return nil
+		}))
+		p.serve(t, s.handle, holdByLetter...)
 
 		redelivered := message.NewMessage("a2", nil)
 		redelivered.Metadata.Set("nats_redelivered", "true")
@@ -108,21 +101,19 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 
 	testdb.ForEachDialect(t, "against the parts of a message that a middleware splits", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "a1x")
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					for _, part := range []string{"x", "y"} {
-						if _, err := h(message.NewMessageWithContext(msg.Context(), msg.UUID+part, nil)); err != nil {
-							return nil, err
-						}
+		p := s.newProcess(t)
+		p.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+			return func(msg *message.Message) ([]*message.Message, error) {
+				for _, part := range []string{"x", "y"} {
+					if _, err := h(message.NewMessageWithContext(msg.Context(), msg.UUID+part, nil)); err != nil {
+						return nil, err
 					}
-
-					return nil, nil
 				}
-			})
 
-			return s.addHandler(holdByLetter...)(p, r)
+				return nil, nil
+			}
 		})
+		p.serve(t, s.handle, holdByLetter...)
 
 		p.DeliverIDs(t, "a1", "a2")
 		s.repair(t, p, "a1")
@@ -165,8 +156,8 @@ func TestOrderSurvivesFailuresAndPauses(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "in two processes", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db)
 		s.broken = func(string) bool { return rand.IntN(8) == 0 }
-		add := s.addHandler(inbox.WithStoreOnFailure(), byLetter, inbox.WithBackoff(time.Millisecond, time.Millisecond))
-		batching, plain := s.run(t, add, inbox.WithBatching(8)), s.run(t, add)
+		opts := []inbox.SubscriberOption{inbox.WithStoreOnFailure(), byLetter, inbox.WithBackoff(time.Millisecond, time.Millisecond)}
+		batching, plain := s.newProcess(t, inbox.WithBatching(8)).serve(t, s.handle, opts...), s.newProcess(t).serve(t, s.handle, opts...)
 		want := make(map[string][]string)
 
 		for i := range each {
@@ -191,7 +182,7 @@ func TestOrderSurvivesFailuresAndPauses(t *testing.T) {
 			both.Wait()
 		}
 
-		s.awaitDrained(t)
+		s.AwaitEmptyQueue(t)
 
 		for key, ids := range want { // the calls, because the processes' AfterCommit functions may race
 			calls := slices.Compact(strings.Fields(s.callsOf(key)))
@@ -268,7 +259,7 @@ func TestOvertakingWithoutAKey(t *testing.T) {
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
 			s := newShop(t, db, "a1")
-			p := s.run(t, s.addHandler(test.opts...))
+			p := s.newProcess(t).serve(t, s.handle, test.opts...)
 
 			p.DeliverIDs(t, "b1")
 			p.DeliverIDs(t, "a1")
@@ -311,21 +302,18 @@ func TestGroupProcessorKeepsItsOrderWithoutAKey(t *testing.T) {
 	} {
 		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
 			s, marshaler := newShop(t, db, "placed"), cqrs.JSONMarshaler{}
-			p := s.run(t, func(p shopProcess, r *message.Router) error {
-				processor, err := cqrsinbox.NewEventGroupProcessor(p.inbox, r, cqrs.EventGroupProcessorConfig{
-					GenerateSubscribeTopic: func(cqrs.EventGroupProcessorGenerateSubscribeTopicParams) (string, error) { return orders, nil },
-					SubscriberConstructor: func(cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-						return p.Broker, nil
-					},
-					Marshaler: marshaler,
-				}, append([]inbox.SubscriberOption{retryByHand}, test.opts...)...)
-				if err != nil {
-					return err
-				}
-
-				return processor.AddHandlersGroup(billing,
-					cqrs.NewGroupEventHandler(func(ctx context.Context, e *orderChanged) error { return s.handleID(ctx, e.ID) }))
-			})
+			p := s.newProcess(t)
+			processor, err := cqrsinbox.NewEventGroupProcessor(p.inbox, p.router, cqrs.EventGroupProcessorConfig{
+				GenerateSubscribeTopic: func(cqrs.EventGroupProcessorGenerateSubscribeTopicParams) (string, error) { return orders, nil },
+				SubscriberConstructor: func(cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+					return p.Broker, nil
+				},
+				Marshaler: marshaler,
+			}, append([]inbox.SubscriberOption{retryByHand}, test.opts...)...)
+			require.OK(t, err)
+			require.OK(t, processor.AddHandlersGroup(billing,
+				cqrs.NewGroupEventHandler(func(ctx context.Context, e *orderChanged) error { return s.handleID(ctx, e.ID) })))
+			running.Run(t, p.router)
 
 			for _, id := range []string{"placed", "paid", "shipped"} {
 				msg, err := marshaler.Marshal(orderChanged{id})
@@ -346,11 +334,9 @@ func TestGroupProcessorKeepsItsOrderWithoutAKey(t *testing.T) {
 func TestKeyIsHeldOnShardedTables(t *testing.T) {
 	t.Parallel()
 
-	byShard := inbox.WithShardKey(func(msg *message.Message) (string, error) { return letterOf(msg), nil })
-
 	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "of one server", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "a1")
-		p := s.run(t, s.addHandler(holdByLetter...), byShard)
+		p := s.newProcess(t, byShard).serve(t, s.handle, holdByLetter...)
 
 		p.DeliverIDs(t, "a1", "a2", "b1", "a3")
 		require.Equal(t, "commits", s.commitsOf(""), "b1")

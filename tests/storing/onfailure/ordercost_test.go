@@ -111,7 +111,7 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "are those without a key", func(t *testing.T, db *testdb.DB) {
 		count := func(db *testdb.DB, opts ...inbox.SubscriberOption) []string {
 			s, connector := countedShop(t, db)
-			p := s.run(t, s.addHandler(opts...), inbox.WithBatching(1))
+			p := s.newProcess(t, inbox.WithBatching(1)).serve(t, s.handle, opts...)
 
 			return fewest(connector, func(round int) { p.DeliverIDs(t, fmt.Sprint("a", round)) })
 		}
@@ -129,17 +129,13 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 	testdb.ForEach(t, testdb.All, "in a batch include no test of the key, except one per transaction on MySQL", func(t *testing.T, db *testdb.DB) {
 		s, connector := countedShop(t, db)
 		release := make(chan struct{})
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
-				if strings.HasSuffix(msg.UUID, "-0") {
-					<-release
-				}
+		p := s.newProcess(t, inbox.WithBatching(8)).serve(t, func(msg *message.Message) error {
+			if strings.HasSuffix(msg.UUID, "-0") {
+				<-release
+			}
 
-				return nil
-			})
-
-			return err
-		}, inbox.WithBatching(8))
+			return nil
+		})
 
 		const line = 5
 
@@ -175,22 +171,18 @@ func TestClaimWithAKey(t *testing.T) {
 	testdb.ForEach(t, testdb.Servers, "keeps no message from being stored, and fixes no snapshot", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "b1")
 		started, release, seen := make(chan struct{}), make(chan struct{}), -1
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
-				if msg.UUID != "a1" {
-					return s.handle(msg)
-				}
+		p := s.newProcess(t, inbox.WithBatching(1)).serve(t, func(msg *message.Message) error {
+			if msg.UUID != "a1" {
+				return s.handle(msg)
+			}
 
-				close(started)
-				<-release
+			close(started)
+			<-release
 
-				tx, _ := inbox.TxFromContext(msg.Context())
+			tx, _ := inbox.TxFromContext(msg.Context())
 
-				return tx.QueryRowContext(msg.Context(), "SELECT count(*) FROM "+s.Table("effects")).Scan(&seen)
-			}, inbox.WithStoreOnFailure(), byLetter, retryByHand)
-
-			return err
-		}, inbox.WithBatching(1))
+			return tx.QueryRowContext(msg.Context(), "SELECT count(*) FROM "+s.Table("effects")).Scan(&seen)
+		}, inbox.WithStoreOnFailure(), byLetter)
 
 		slow := message.NewMessage("a1", nil)
 		p.Broker <- slow
@@ -212,17 +204,14 @@ func TestClaimWithAKey(t *testing.T) {
 	) {
 		s, _ := countedShop(t, db)
 		payloads, scans := s.Table("inbox_payloads"), -1
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			db.Exec(t, "VACUUM ANALYZE "+payloads)
+		p := s.newProcess(t)
+		db.Exec(t, "VACUUM ANALYZE "+payloads)
 
-			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
-				tx, _ := inbox.TxFromContext(msg.Context())
+		p.serve(t, func(msg *message.Message) error {
+			tx, _ := inbox.TxFromContext(msg.Context())
 
-				return tx.QueryRowContext(msg.Context(), "SELECT pg_stat_get_xact_tuples_returned($1::regclass)", payloads).Scan(&scans)
-			}, holdByLetter...)
-
-			return err
-		})
+			return tx.QueryRowContext(msg.Context(), "SELECT pg_stat_get_xact_tuples_returned($1::regclass)", payloads).Scan(&scans)
+		}, holdByLetter...)
 
 		p.DeliverIDs(t, "a1", "a2", "a3", "a4", "a5", "a6", "a7", "a8") // PostgreSQL keeps a plan from the sixth time on
 		db.Exec(t, "INSERT INTO "+payloads+` (key, queue, ordering_key, attempts, message)

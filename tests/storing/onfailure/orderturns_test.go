@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -28,7 +29,7 @@ func TestKeyOfAPreset(t *testing.T) {
 		var asked atomic.Bool
 
 		s, ask := newShop(t, db, "a1"), func() { asked.Store(true) }
-		p := s.run(t, s.addHandler(holdByLetter...), inbox.WithBatching(8))
+		p := s.newProcess(t, inbox.WithBatching(8)).serve(t, s.handle, holdByLetter...)
 
 		p.Deliver(t, fromPreset(t.Context(), "a1", "x", ask), fromPreset(t.Context(), "a2", "y", ask))
 		p.Deliver(t, fromPreset(t.Context(), "b1", "x", ask))
@@ -38,7 +39,7 @@ func TestKeyOfAPreset(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "orders the messages of each shard key, and refuses none", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db, "a1")
-		p := s.run(t, s.addHandler(), inbox.WithShardKey(func(msg *message.Message) (string, error) { return letterOf(msg), nil }))
+		p := s.newProcess(t, byShard).serve(t, s.handle)
 
 		for _, id := range []string{"a1", "a2", "b1"} {
 			p.Deliver(t, fromPreset(t.Context(), id, "x", func() {}))
@@ -56,22 +57,19 @@ func TestMessageBehindAnother(t *testing.T) {
 
 	testdb.ForEachDialect(t, "is nacked if the broker takes that message back", func(t *testing.T, db *testdb.DB) {
 		s := newShop(t, db)
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, s.handle, holdByLetter...)
-			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					if msg.UUID != "a1" {
-						return h(msg)
-					}
+		p := s.newProcess(t)
+		_, err := p.inbox.AddConsumerHandler(p.router, billing, orders, p.Broker, s.handle, holdByLetter...)
+		require.OK(t, err)
+		p.router.AddMiddleware(running.Before(func(msg *message.Message) error {
+			if msg.UUID != "a1" {
+				return nil
+			}
 
-					<-msg.Context().Done()
+			<-msg.Context().Done()
 
-					return nil, msg.Context().Err()
-				}
-			})
-
-			return err
-		})
+			return msg.Context().Err()
+		}))
+		running.Run(t, p.router)
 
 		ctx, takeBack := context.WithCancelCause(t.Context())
 		first, second := message.NewMessageWithContext(ctx, "a1", nil), message.NewMessage("a2", nil)
@@ -89,26 +87,22 @@ func TestMessageBehindAnother(t *testing.T) {
 		var rejected atomic.Bool
 
 		s := newShop(t, db, "a1")
-		p := s.run(t, func(p shopProcess, r *message.Router) error {
-			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					if msg.UUID == "a2" && !rejected.Swap(true) {
-						return nil, inbox.Reject(msg.Context(), errNoCustomer)
-					}
+		p := s.newProcess(t)
+		p.router.AddMiddleware(running.Before(func(msg *message.Message) error {
+			if msg.UUID == "a2" && !rejected.Swap(true) {
+				return inbox.Reject(msg.Context(), errNoCustomer)
+			}
 
-					return h(msg)
-				}
-			})
-
-			return s.addHandler(inbox.WithStoreOnFailure(), byLetter, inbox.WithStrictOrder())(p, r)
-		})
+			return nil
+		}))
+		p.serve(t, s.handle, inbox.WithStoreOnFailure(), byLetter, inbox.WithStrictOrder())
 
 		p.DeliverIDs(t, "a1", "a2", "a3")
 		s.breakOnly()
 
-		_, err := p.inbox.Requeue(t.Context(), inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: "a1"}))
+		_, err := p.inbox.Requeue(t.Context(), keyOf("a1"))
 		require.OK(t, err)
-		require.Eventually(t, "a2 is a dead letter", func() bool { return len(testdb.Dead(t, p.inbox)) == 1 })
+		testdb.AwaitDead(t, p.inbox, 1)
 		require.Equal(t, "calls", s.callsOf("a"), "a1 a1")
 	})
 }

@@ -10,28 +10,20 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// graveyard is a publisher that keeps messages.
-type graveyard chan *message.Message
-
-func (g graveyard) Publish(_ string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		g <- msg
-	}
-
-	return nil
-}
-
-func (graveyard) Close() error { return nil }
-
 // bury puts a poison queue around the handler and other middlewares. It acks messages that have failed.
-func (s *station) bury(t *testing.T, others ...message.HandlerMiddleware) graveyard {
+func (s *station) bury(t *testing.T, others ...message.HandlerMiddleware) <-chan *message.Message {
 	t.Helper()
 
-	buried := make(graveyard, 1)
-	poisonQueue, err := middleware.PoisonQueue(buried, "poison")
+	buried := make(chan *message.Message, 1)
+	poisonQueue, err := middleware.PoisonQueue(running.PublisherFunc(func(_ string, messages ...*message.Message) error {
+		buried <- messages[0]
+
+		return nil
+	}), "poison")
 	require.OK(t, err)
 
 	s.outer = append([]message.HandlerMiddleware{poisonQueue, inbox.RecordErrors}, others...)
@@ -40,11 +32,11 @@ func (s *station) bury(t *testing.T, others ...message.HandlerMiddleware) gravey
 }
 
 // putBack delivers a poisoned message again, once the inbox is done with it.
-func (s *station) putBack(t *testing.T, buried graveyard, onRecord int) {
+func (s *station) putBack(t *testing.T, buried <-chan *message.Message, onRecord int) {
 	t.Helper()
 
 	msg := require.Await(t, "the poisoned message", buried)
-	require.Eventually(t, "it is done with", func() bool { return s.stored(t) == 0 })
+	s.AwaitEmptyQueue(t)
 	require.Equal(t, "on record", s.Count(t, "inbox"), onRecord)
 
 	back := msg.Copy()
@@ -62,7 +54,7 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 			s.start(t)
 			s.deliver(t, "e1")
 			s.putBack(t, buried, 0)
-			require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 2 && s.stored(t) == 0 })
+			s.awaitDone(t, "e1", 2)
 			s.RequireOnce(t, "e1")
 		})
 	}
@@ -74,7 +66,7 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 		s.start(t)
 		s.deliver(t, "e1")
 		s.putBack(t, buried, 0)
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 2 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 2)
 		s.RequireOnce(t, "e1")
 	})
 
@@ -88,7 +80,7 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 			s.putBack(t, buried, 0)
 		}
 
-		require.Eventually(t, "it succeeds", func() bool { return s.ran("e1") == 5 && s.stored(t) == 0 })
+		s.awaitDone(t, "e1", 5)
 		require.Equal(t, "calls", calls, map[string]int{"charge": 1, "notify": 3})
 		s.RequireOnce(t, "e1")
 	})
@@ -109,25 +101,23 @@ func TestPoisonQueueAroundAHandler(t *testing.T) {
 	forEachMode(t, "takes a message whose event is processed, and only its outputs are published when it is put back", func(t *testing.T, s *station) {
 		var attempts atomic.Int64
 
-		pub := &refusing{left: 1}
-		buried := s.bury(t, func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				if attempts.Add(1) == 2 {
-					return nil, errNoCustomer
-				}
+		pub := new(running.Recorder)
+		pub.FailNext(1, errBrokerAway)
 
-				return h(msg)
+		buried := s.bury(t, running.Before(func(*message.Message) error {
+			if attempts.Add(1) == 2 {
+				return errNoCustomer
 			}
-		})
+
+			return nil
+		}))
 		s.pub = pub
-		s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
-			return message.Messages{message.NewMessage("invoice of "+msg.UUID, nil)}, nil
-		}
+		s.then = invoicing
 		s.start(t)
 		s.deliver(t, "e1")
 		s.putBack(t, buried, 1)
-		require.Eventually(t, "it is finished", func() bool { return s.stored(t) == 0 })
-		require.Equal(t, "published", pub.published, []string{"invoice of e1"})
+		s.AwaitEmptyQueue(t)
+		require.Equal(t, "published", pub.UUIDs(), []string{"invoice of e1"})
 		require.Equal(t, "runs", s.ran("e1"), 1)
 		s.RequireOnce(t, "e1")
 	})

@@ -23,7 +23,7 @@ import (
 
 const poisonVariable = "INBOX_TEST_POISON_CHILD"
 
-// poisonSpec configures a process whose events all fail. It is also the poison topic's publisher.
+// poisonSpec configures a process whose events all fail.
 type poisonSpec struct {
 	process.Database
 
@@ -48,8 +48,8 @@ func (p poisonSpec) handle(msg *message.Message) error {
 	return inbox.Reject(msg.Context(), errNoCustomer)
 }
 
-// Publish prints a line for each copy.
-func (p poisonSpec) Publish(topic string, messages ...*message.Message) error {
+// publish is the poison topic's publisher. It prints a line for each copy.
+func (p poisonSpec) publish(topic string, messages ...*message.Message) error {
 	if p.DiesInPublisher {
 		return killThisProcess()
 	}
@@ -60,8 +60,6 @@ func (p poisonSpec) Publish(topic string, messages ...*message.Message) error {
 
 	return nil
 }
-
-func (poisonSpec) Close() error { return nil }
 
 func (p poisonSpec) run() error {
 	db, err := p.Open()
@@ -79,14 +77,14 @@ func (p poisonSpec) run() error {
 		return err
 	}
 
-	publisher, err := ib.Publisher("events", p)
+	publisher, err := ib.Publisher("events", running.PublisherFunc(p.publish))
 	if err != nil {
 		return err
 	}
 
 	broker := make(running.Broker, len(p.Arrivals))
 	for _, id := range p.Arrivals {
-		broker <- message.NewMessage(id, []byte("order "+id))
+		broker <- newOrder(id)
 	}
 
 	router := message.NewDefaultRouter(watermill.NopLogger{})

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -25,9 +24,14 @@ func letterOf(msg *message.Message) string { return msg.UUID[:1] }
 
 var (
 	byLetter     = inbox.WithOrderingKey(letterOf)
+	byShard      = inbox.WithShardKey(func(msg *message.Message) (string, error) { return letterOf(msg), nil })
 	holdByLetter = []inbox.SubscriberOption{inbox.WithStoreOnFailure(), byLetter}
 	retryByHand  = inbox.WithBackoff(time.Hour, time.Hour)
 )
+
+func keyOf(id string) inbox.Key {
+	return inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: id})
+}
 
 // shop has the handler that the processes of a test share. An event in broken fails.
 type shop struct {
@@ -45,7 +49,8 @@ type shop struct {
 type shopProcess struct {
 	running.Broker
 
-	inbox *inbox.Inbox
+	inbox  *inbox.Inbox
+	router *message.Router
 }
 
 func newShop(t *testing.T, db *testdb.DB, broken ...string) *shop {
@@ -89,31 +94,29 @@ func (s *shop) handleID(ctx context.Context, id string) error {
 	})
 }
 
-// run starts a process whose handler add registers.
-func (s *shop) run(t *testing.T, add func(p shopProcess, r *message.Router) error, opts ...inbox.Option) shopProcess {
+// newProcess returns a process whose router has no handler yet.
+func (s *shop) newProcess(t *testing.T, opts ...inbox.Option) shopProcess {
 	t.Helper()
 
-	p := shopProcess{Broker: running.NewBroker(), inbox: s.New(t, append(opts, inbox.WithLogger(s.log))...)}
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-	require.OK(t, add(p, router))
-	running.Run(t, router)
-
-	return p
+	return shopProcess{running.NewBroker(), s.New(t, append(opts, inbox.WithLogger(s.log))...), message.NewDefaultRouter(nil)}
 }
 
-func (s *shop) addHandler(opts ...inbox.SubscriberOption) func(p shopProcess, r *message.Router) error {
-	return func(p shopProcess, r *message.Router) error {
-		_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, s.handle, append([]inbox.SubscriberOption{retryByHand}, opts...)...)
+// serve runs the process with the handler h, whose failed events wait for a requeue.
+func (p shopProcess) serve(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) shopProcess {
+	t.Helper()
 
-		return err
-	}
+	_, err := p.inbox.AddConsumerHandler(p.router, billing, orders, p.Broker, h, append([]inbox.SubscriberOption{retryByHand}, opts...)...)
+	require.OK(t, err)
+	running.Run(t, p.router)
+
+	return p
 }
 
 // start starts a process in which a failed message holds its letter.
 func (s *shop) start(t *testing.T, opts ...inbox.SubscriberOption) shopProcess {
 	t.Helper()
 
-	return s.run(t, s.addHandler(slices.Concat(holdByLetter, opts)...))
+	return s.newProcess(t).serve(t, s.handle, slices.Concat(holdByLetter, opts)...)
 }
 
 func (s *shop) withPrefix(ids *[]string, prefix string) string {
@@ -133,23 +136,18 @@ func (s *shop) rows(t *testing.T) int {
 	return s.Count(t, "inbox_payloads")
 }
 
-func (s *shop) awaitDrained(t *testing.T) {
-	t.Helper()
-	require.Eventually(t, "no message is stored", func() bool { return s.rows(t) == 0 })
-}
-
 // repair lets the failed event succeed now, and waits until all stored messages are done.
 func (s *shop) repair(t *testing.T, p shopProcess, id string) {
 	t.Helper()
 	s.breakOnly()
 
 	require.Eventually(t, id+" is requeued", func() bool {
-		n, err := p.inbox.Requeue(t.Context(), inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: id}))
+		n, err := p.inbox.Requeue(t.Context(), keyOf(id))
 		require.OK(t, err)
 
 		return n == 1
 	})
-	s.awaitDrained(t)
+	s.AwaitEmptyQueue(t)
 }
 
 func (s *shop) warningsOfOvertaking() int {

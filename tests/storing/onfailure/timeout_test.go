@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -90,7 +89,7 @@ func TestHandlerTimeout(t *testing.T) {
 		db.SetMaxOpenConns(1) // so that batches form
 
 		sub, err := db.New(t, inbox.WithBatching(16), inbox.WithLogger(watermill.NopLogger{})).
-			Subscriber(billing, silent{}, inbox.WithHandlerTimeout(2*time.Second), inbox.WithMaxAttempts(1))
+			Subscriber(billing, running.NewBroker(), inbox.WithHandlerTimeout(2*time.Second), inbox.WithMaxAttempts(1))
 		require.OK(t, err)
 
 		router := message.NewDefaultRouter(watermill.NopLogger{})
@@ -129,19 +128,14 @@ func TestHandlerTimeout(t *testing.T) {
 		broker := running.NewBroker()
 		s.startOn(t, broker)
 
-		ids := make([]string, 100)
-		for i := range ids {
-			ids[i] = fmt.Sprint("e", i)
-		}
-
+		ids := running.Numbered("e%d", 100)
 		broker.DeliverIDs(t, ids...)
 		require.Eventually(t, "the limit is logged", func() bool { return logged("starts no more handlers") == 1 })
 		broker.DeliverIDs(t, "late")
 		require.Equal(t, "runs beyond the limit", s.ran("late"), 0)
 
 		release()
-		require.Eventually(t, "all are handled", func() bool { return s.stored(t) == 0 })
-		s.RequireOnce(t, append(ids, "late")...)
+		s.AwaitOnce(t, append(ids, "late")...)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "goes on after as many timeouts if the handlers honour their context", func(t *testing.T, db *testdb.DB) {
@@ -160,12 +154,11 @@ func TestHandlerTimeout(t *testing.T) {
 
 		ids := running.Numbered("e%d", 100)
 		broker.DeliverIDs(t, ids...)
-		require.Eventually(t, "all are handled", func() bool { return s.stored(t) == 0 })
-		s.RequireOnce(t, ids...)
+		s.AwaitOnce(t, ids...)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "must be positive", func(t *testing.T, db *testdb.DB) {
-		_, err := db.New(t).Subscriber(billing, silent{}, inbox.WithHandlerTimeout(0))
+		_, err := db.New(t).Subscriber(billing, running.NewBroker(), inbox.WithHandlerTimeout(0))
 		require.ErrorNames(t, err, "WithHandlerTimeout(0s)")
 	})
 }
