@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -90,43 +89,25 @@ func (s *service) requireLogged(t *testing.T, text string, times int) {
 	}
 }
 
-// publisher fails for the UUIDs that have an error.
+// publisher fails for one UUID, until it is repaired.
 type publisher struct {
-	mu        sync.Mutex
-	errs      map[string]error
-	failures  int
-	published []string
+	running.Sink
+
+	repaired atomic.Bool
+	failures atomic.Int32
 }
 
-func (p *publisher) Publish(_ string, messages ...*message.Message) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for _, msg := range messages {
-		if err := p.errs[msg.UUID]; err != nil {
-			p.failures++
-
-			return fmt.Errorf("cannot send %s: %w", msg.UUID, err)
+func failingFor(uuid string, err error) *publisher {
+	p := new(publisher)
+	p.Check = func(_ string, msg *message.Message) error {
+		if msg.UUID != uuid || p.repaired.Load() {
+			return nil
 		}
 
-		p.published = append(p.published, msg.UUID)
+		p.failures.Add(1)
+
+		return fmt.Errorf("cannot send %s: %w", msg.UUID, err)
 	}
 
-	return nil
-}
-
-func (*publisher) Close() error { return nil }
-
-func (p *publisher) setError(uuid string, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	p.errs = map[string]error{uuid: err}
-}
-
-func (p *publisher) state() (published []string, failures int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	return append(published, p.published...), p.failures
+	return p
 }

@@ -83,8 +83,7 @@ func TestRefusedOutput(t *testing.T) {
 
 	for name, start := range invoicings {
 		testdb.ForEachDialect(t, name+" becomes a dead letter, frees its key, and is requeued without its handler", func(t *testing.T, db *testdb.DB) {
-			s, pub := newServiceOn(t, db), new(publisher)
-			pub.setError("invoice e1", errTooLarge)
+			s, pub := newServiceOn(t, db), failingFor("invoice e1", errTooLarge)
 			start(t, s, pub, oneKey, inbox.WithMaxAttempts(3))
 			s.broker.DeliverIDs(t, "e1", "e2")
 
@@ -93,32 +92,25 @@ func TestRefusedOutput(t *testing.T) {
 			require.Equal(t, "attempts", letter.Attempts, 3)
 			require.Eventually(t, "the next event", func() bool { return s.Count(t, "inbox_payloads") == 1 })
 
-			pub.setError("", nil)
+			pub.repaired.Store(true)
 
 			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 			require.OK(t, err)
 			s.AwaitOnce(t, "e1", "e2")
-
-			published, _ := pub.state()
-			require.Equal(t, "published", published, []string{"invoice e2", "invoice e1"})
+			require.Equal(t, "published", pub.UUIDs(), []string{"invoice e2", "invoice e1"})
 			require.Equal(t, "calls of the handler", s.calls.Load(), 2)
 		})
 
 		t.Run(name+" outlasts its attempts in an outage, and shows the broker's error", func(t *testing.T) {
 			t.Parallel()
 
-			s, pub := newService(t), new(publisher)
-			pub.setError("invoice message too large", errNoBroker) // the id must not be taken for the cause
+			s, pub := newService(t), failingFor("invoice message too large", errNoBroker) // the id must not be taken for the cause
 			start(t, s, pub, inbox.WithMaxAttempts(1))
 			s.broker.DeliverIDs(t, "message too large")
-			require.Eventually(t, "five failures", func() bool {
-				_, failures := pub.state()
-
-				return failures >= 5
-			})
+			require.Eventually(t, "five failures", func() bool { return pub.failures.Load() >= 5 })
 			require.ErrorNames(t, errors.New(testdb.Unfinished(t, s.Inbox)[0].LastError), errNoBroker.Error())
 
-			pub.setError("", nil)
+			pub.repaired.Store(true)
 			s.AwaitOnce(t, "message too large")
 			s.requireLogged(t, "dead letter", 0)
 		})
@@ -126,8 +118,7 @@ func TestRefusedOutput(t *testing.T) {
 
 	for mode, opts := range map[string][]inbox.SubscriberOption{"handled directly": nil, "stored first": {oneKey}} {
 		testdb.ForEachDialect(t, "cannot be edited, and stays discarded when it is delivered again, "+mode, func(t *testing.T, db *testdb.DB) {
-			s, pub := newServiceOn(t, db), new(publisher)
-			pub.setError("invoice e1", errTooLarge)
+			s, pub := newServiceOn(t, db), failingFor("invoice e1", errTooLarge)
 			invoicings["given to Inbox.Publisher"](t, s, pub, append(opts, inbox.WithMaxAttempts(1))...)
 			s.broker.DeliverIDs(t, "e1")
 
@@ -137,12 +128,10 @@ func TestRefusedOutput(t *testing.T) {
 			_, err := s.Inbox.Discard(t.Context(), letter.Key)
 			require.OK(t, err)
 
-			pub.setError("", nil)
+			pub.repaired.Store(true)
 			s.broker.DeliverIDs(t, "e1")
 			s.AwaitOnce(t, "e1")
-
-			published, _ := pub.state()
-			require.Equal(t, "published", published, nil)
+			require.Equal(t, "published", pub.UUIDs(), nil)
 		})
 	}
 
@@ -151,8 +140,8 @@ func TestRefusedOutput(t *testing.T) {
 
 		var deaths atomic.Int32
 
-		s, pub := newService(t, inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { deaths.Add(1) }})), new(publisher)
-		pub.setError("invoice e1", errTooLarge)
+		s := newService(t, inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { deaths.Add(1) }}))
+		pub := failingFor("invoice e1", errTooLarge)
 		invoicings["returned to AddHandler"](t, s, pub, inbox.WithMaxAttempts(2))
 
 		for range 2 {
@@ -167,8 +156,7 @@ func TestRefusedOutput(t *testing.T) {
 	t.Run("of a publisher that the inbox cannot see has an error that says where to look", func(t *testing.T) {
 		t.Parallel()
 
-		s, pub := newService(t), new(publisher)
-		pub.setError("invoice e1", errTooLarge)
+		s, pub := newService(t), failingFor("invoice e1", errTooLarge)
 		s.router.AddHandler(billing, orders, s.subscriber(t), invoices, pub, s.Inbox.Middleware(s.returnInvoice))
 		running.Run(t, s.router)
 		s.broker.DeliverIDs(t, "e1")

@@ -19,17 +19,13 @@ var errInvalid = errors.New("the order is invalid")
 func (s *service) addPoisonQueue(t *testing.T, target error) (awaitPoisoned func(n int)) {
 	t.Helper()
 
-	pub := new(publisher)
+	pub := new(running.Recorder)
 	queue, err := middleware.PoisonQueueWithFilter(pub, "poison", func(err error) bool { return target == nil || errors.Is(err, target) })
 	require.OK(t, err)
 	s.router.AddMiddleware(queue)
 
 	return func(n int) {
-		require.Eventually(t, "the poisoned messages", func() bool {
-			poisoned, _ := pub.state()
-
-			return len(poisoned) == n
-		})
+		require.Eventually(t, "the poisoned messages", func() bool { return len(pub.Messages()) == n })
 	}
 }
 

@@ -21,8 +21,7 @@ func TestReturnedOutputThatAnotherProcessHasSavedForItsPublisher(t *testing.T) {
 	db := testdb.OpenWithEffects(t, testdb.Default())
 	db.SetTiming(t, func(d *timing.Durations) { d.Forget = time.Hour })
 
-	first, second, pub := newServiceOn(t, db), newServiceOn(t, db), new(publisher)
-	pub.setError("invoice e1", errNoBroker)
+	first, second, pub := newServiceOn(t, db), newServiceOn(t, db), failingFor("invoice e1", errNoBroker)
 	first.wrapPublisher(t, pub)
 
 	for s, ofRouter := range map[*service]message.Publisher{first: pub, second: second.wrapPublisher(t, pub)} {
@@ -38,9 +37,7 @@ func TestReturnedOutputThatAnotherProcessHasSavedForItsPublisher(t *testing.T) {
 	}
 
 	fixture.DeletePublished(t, second.Inbox)
-	pub.setError("", nil)
+	pub.repaired.Store(true)
 	first.broker.DeliverIDs(t, "e1")
-
-	published, _ := pub.state()
-	require.Equal(t, "published", published, []string{"invoice e1"})
+	require.Equal(t, "published", pub.UUIDs(), []string{"invoice e1"})
 }
