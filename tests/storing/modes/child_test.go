@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/storing/modes/broker"
 )
 
@@ -85,8 +86,7 @@ func (c childSpec) run() error {
 		return err
 	}
 
-	ended := make(chan error, 1)
-	go func() { ended <- router.Run(context.Background()) }()
+	ended := running.Go(func() error { return router.Run(context.Background()) })
 
 	return errors.Join(process.UntilStopped(), router.Close(), <-ended, pub.Close())
 }

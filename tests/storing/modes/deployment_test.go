@@ -40,8 +40,6 @@ type deployment struct {
 	broker *gochannel.GoChannel
 	acks   *acks
 	router *message.Router
-
-	testEnded chan struct{}
 }
 
 // deploy starts a service with the handler byTx, after applying the changes.
@@ -50,8 +48,6 @@ func (w *world) deploy(t *testing.T, m mode, changes ...func(s *serviceSetup)) *
 
 	d := &deployment{broker: gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})}
 	d.acks = &acks{Subscriber: d.broker}
-	d.testEnded = make(chan struct{})
-	t.Cleanup(func() { close(d.testEnded) })
 	d.serviceSetup = &serviceSetup{
 		DB: w.DB, mode: m, sub: d.acks, pub: w.invoices, topic: orders, publishTo: invoices, handlerName: billing,
 		handle: byTx(w.DB),
@@ -88,11 +84,7 @@ func (d *deployment) deliver(t *testing.T, ids ...string) {
 func (d *deployment) send(t *testing.T, ids ...string) (done chan struct{}) {
 	t.Helper()
 
-	messages := make([]*message.Message, len(ids))
-	for i, id := range ids {
-		messages[i] = newOrder(id)
-	}
-
+	messages := newOrders(ids)
 	require.OK(t, d.broker.Publish(d.topic, messages...))
 
 	done = make(chan struct{})
@@ -103,7 +95,7 @@ func (d *deployment) send(t *testing.T, ids ...string) (done chan struct{}) {
 		for _, msg := range messages {
 			select {
 			case <-d.acks.of(msg.UUID):
-			case <-d.testEnded:
+			case <-t.Context().Done():
 				return
 			}
 		}
@@ -128,12 +120,7 @@ func withSubscriber(opts ...inbox.SubscriberOption) func(*serviceSetup) {
 var errBrokerAway = errors.New("the broker is away")
 
 // notPublishing makes publishing fail, as if the service had died before it published anything.
-func notPublishing(s *serviceSetup) { s.pub = brokenPublisher{} }
-
-type brokenPublisher struct{}
-
-func (brokenPublisher) Publish(string, ...*message.Message) error { return errBrokerAway }
-func (brokenPublisher) Close() error                              { return nil }
+func notPublishing(s *serviceSetup) { s.pub = running.Failing(errBrokerAway) }
 
 // runs counts the calls of handlers for each event.
 type runs struct {
@@ -192,6 +179,14 @@ func (w *world) requirePublished(t *testing.T, ids ...string) {
 	}
 }
 
+// awaitDone waits until nothing is stored. Exactly these events must then have one effect and one invoice each.
+func (w *world) awaitDone(t *testing.T, ids ...string) {
+	t.Helper()
+	w.AwaitEmptyQueue(t)
+	w.requirePublished(t, ids...)
+	w.AwaitOnce(t, ids...)
+}
+
 // uuids returns the UUIDs with which each event's invoice was published.
 func (w *world) uuids(t *testing.T) map[string][]string {
 	t.Helper()
@@ -208,18 +203,6 @@ func (w *world) uuids(t *testing.T) map[string][]string {
 	}
 
 	return uuids
-}
-
-// awaitNothingStored waits until no messages are stored.
-func (w *world) awaitNothingStored(t *testing.T) {
-	t.Helper()
-	require.Eventually(t, "nothing is stored", func() bool { return w.stored(t) == 0 })
-}
-
-func (w *world) stored(t *testing.T) int {
-	t.Helper()
-
-	return w.Count(t, "inbox_payloads")
 }
 
 // stats returns the consumer's statistics.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -29,9 +29,7 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 
 				d.deliver(t, "order-1", "order-2", "order-1")
 
-				w.requirePublished(t, "order-1", "order-2")
-				w.awaitNothingStored(t)
-				w.RequireOnce(t, "order-1", "order-2")
+				w.awaitDone(t, "order-1", "order-2")
 				require.Equal(t, "runs", w.runs.of("order-1"), 1)
 			}))
 		}
@@ -44,8 +42,7 @@ func TestHandlerDoesNotKnowItsMode(t *testing.T) {
 		d.deliver(t, "order-1", "order-2", "order-1")
 
 		require.Eventually(t, "both are handled", func() bool { return len(w.Effects(t)) == 2 })
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1", "order-2")
+		w.AwaitOnce(t, "order-1", "order-2")
 	}))
 }
 
@@ -77,29 +74,30 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 			testdb.ForEachDialect(t, fmt.Sprintf("%s, from %s to %s", name, way[0], way[1]), migrated(func(t *testing.T, db *testdb.DB) {
 				w := newWorld(t, db)
 
-				var told, seen hooks
+				var told, seen running.List[inbox.Event]
 
+				tell := func(_ context.Context, ev inbox.Event) { told.Add(ev) }
 				note := func(s *serviceSetup) {
 					s.handle, s.pub = seeing(db, &seen), nil
-					s.options = append(s.options, inbox.WithHooks(inbox.Hooks{Processed: told.processed, Duplicate: told.duplicate}))
+					s.options = append(s.options, inbox.WithHooks(inbox.Hooks{Processed: tell, Duplicate: tell}))
 				}
 
 				before := w.deploy(t, way[0], change, note)
 				before.deliver(t, "order-1")
 				require.Eventually(t, "it is handled", func() bool { return len(w.Effects(t)) == 1 })
-				w.awaitNothingStored(t)
+				w.AwaitEmptyQueue(t)
 				before.stop(t)
 
 				after := w.deploy(t, way[1], change, note)
 				after.deliver(t, "order-1")
 				after.deliver(t, "order-2") // its id is the only difference
 				require.Eventually(t, "it is handled", func() bool { return len(w.Effects(t)) == 2 })
-				w.awaitNothingStored(t)
-				require.Eventually(t, "the hooks are told", func() bool { return len(told.of()) == 3 })
+				w.AwaitEmptyQueue(t)
+				require.Eventually(t, "the hooks are told", func() bool { return len(told.All()) == 3 })
 
-				events := told.of()
+				events := told.All()
 				require.Equal(t, "events of the duplicate", events[1], events[0])
-				require.Equal(t, "events that the handlers have seen", seen.of(), []inbox.Event{events[0], events[2]})
+				require.Equal(t, "events that the handlers have seen", seen.All(), []inbox.Event{events[0], events[2]})
 
 				other := events[2]
 				require.Equal(t, "another event", other.ID[len(other.ID)-7:], "order-2")
@@ -112,39 +110,13 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 }
 
 // seeing returns a handler that writes an effect, and records what EventFromContext returns.
-func seeing(db *testdb.DB, seen *hooks) message.HandlerFunc {
+func seeing(db *testdb.DB, seen *running.List[inbox.Event]) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ev, _ := inbox.EventFromContext(msg.Context())
-		seen.add(ev)
+		seen.Add(ev)
 
 		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-			query := db.InsertEffect()
-			_, err := tx.ExecContext(context.WithoutCancel(msg.Context()), query, fmt.Sprintf("%q", ev.ID))
-
-			return err
+			return db.WriteEffect(context.WithoutCancel(msg.Context()), tx, fmt.Sprintf("%q", ev.ID))
 		})
 	}
-}
-
-// hooks record the events that they are called with, in order.
-type hooks struct {
-	mu     sync.Mutex
-	events []inbox.Event
-}
-
-func (h *hooks) processed(_ context.Context, ev inbox.Event) { h.add(ev) }
-func (h *hooks) duplicate(_ context.Context, ev inbox.Event) { h.add(ev) }
-
-func (h *hooks) add(ev inbox.Event) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	h.events = append(h.events, ev)
-}
-
-func (h *hooks) of() []inbox.Event {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	return h.events
 }

@@ -3,8 +3,6 @@ package modes_test
 import (
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -80,7 +78,7 @@ func TestKilledProcessesInAlternatingModes(t *testing.T) {
 			s.send(t, "last")
 
 			require.Eventually(t, "the last one is handled", func() bool { return db.Effects(t)["last"] == 1 })
-			s.awaitNothingStored(t)
+			s.AwaitEmptyQueue(t)
 
 			all := append(ids, "last")
 			s.requirePublished(t, all...)
@@ -107,8 +105,7 @@ func newKilled(t *testing.T, db *testdb.DB, b broker.Broker) *killed {
 		},
 	}
 	sub, err := s.spec.Invoices.Subscriber()
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	s.published = running.Collect(t, sub, s.spec.Invoices.Name)
 
@@ -117,13 +114,7 @@ func newKilled(t *testing.T, db *testdb.DB, b broker.Broker) *killed {
 
 func (s *killed) send(t *testing.T, ids ...string) {
 	t.Helper()
-
-	messages := make([]*message.Message, len(ids))
-	for i, id := range ids {
-		messages[i] = newOrder(id)
-	}
-
-	s.spec.Topic.Send(t, messages...)
+	s.spec.Topic.Send(t, newOrders(ids)...)
 }
 
 func (s *killed) start(t *testing.T, m mode, hang point, after int64) *process.Process {

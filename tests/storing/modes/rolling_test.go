@@ -44,9 +44,7 @@ func TestRollingDeploy(t *testing.T) {
 					require.Await(t, "the acks", acked)
 				}
 
-				w.awaitNothingStored(t)
-				w.requirePublished(t, ids...)
-				w.RequireOnce(t, ids...)
+				w.awaitDone(t, ids...)
 			}))
 		}
 	}
@@ -95,9 +93,7 @@ func TestBackAndForth(t *testing.T) {
 				d := w.deploy(t, last, handling(handler(db)))
 				d.deliver(t, ids...)
 
-				w.awaitNothingStored(t)
-				w.requirePublished(t, ids...)
-				w.RequireOnce(t, ids...)
+				w.awaitDone(t, ids...)
 			}))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -54,8 +55,7 @@ type serviceSetup struct {
 func (s *serviceSetup) router() (*message.Router, error) {
 	var err error
 
-	options := append(append(running.Batching(), inbox.WithTable(s.Inbox())), s.options...)
-	if s.inbox, err = inbox.New(s.DB.DB, s.Engine.Dialect, options...); err != nil {
+	if s.inbox, err = s.NewInbox(append(running.Batching(), s.options...)...); err != nil {
 		return nil, err
 	}
 
@@ -85,7 +85,11 @@ func (s *serviceSetup) router() (*message.Router, error) {
 		}
 	}
 
-	s.add(router, s.handlerName, sub)
+	if s.pub == nil {
+		router.AddConsumerHandler(s.handlerName, s.topic, sub, fixture.WithoutOutputs(s.handle))
+	} else {
+		router.AddHandler(s.handlerName, s.topic, sub, s.publishTo, unclosed{s.pub}, s.handle)
+	}
 
 	return router, nil
 }
@@ -93,20 +97,6 @@ func (s *serviceSetup) router() (*message.Router, error) {
 // lease is long enough for a busy machine, and short enough to wait until the messages of a dead process can be taken
 // over.
 const lease = 5 * time.Second
-
-func (s *serviceSetup) add(router *message.Router, name string, sub message.Subscriber) {
-	if s.pub == nil {
-		router.AddConsumerHandler(name, s.topic, sub, func(msg *message.Message) error {
-			_, err := s.handle(msg)
-
-			return err
-		})
-
-		return
-	}
-
-	router.AddHandler(name, s.topic, sub, s.publishTo, unclosed{s.pub}, s.handle)
-}
 
 // unclosed is a publisher that stays open when a router closes it.
 type unclosed struct{ message.Publisher }
@@ -159,11 +149,14 @@ func newInvoice(ctx context.Context) *message.Message {
 	return invoice
 }
 
-// newOrder returns a message as producers publish it: with a new UUID each time, and always the same event id.
-func newOrder(id string) *message.Message {
-	msg := message.NewMessage(watermill.NewUUID(), message.Payload("order "+id))
-	msg.Metadata.Set("event_id", id)
-	msg.Metadata.Set("event_type", "placed")
+// newOrders returns messages as producers publish them: with a new UUID each time, and always the same event id.
+func newOrders(ids []string) (messages []*message.Message) {
+	for _, id := range ids {
+		msg := message.NewMessage(watermill.NewUUID(), message.Payload("order "+id))
+		msg.Metadata.Set("event_id", id)
+		msg.Metadata.Set("event_type", "placed")
+		messages = append(messages, msg)
+	}
 
-	return msg
+	return messages
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -33,9 +34,7 @@ func (w *world) hoard(t *testing.T, ids ...string) {
 	require.Await(t, "the handler", begun)
 	d.deliver(t, ids...)
 
-	closed := make(chan error, 1)
-	go func() { closed <- d.router.Close() }()
-
+	closed := running.Go(d.router.Close)
 	require.Eventually(t, "it is closing", d.acks.unsubscribed.Load)
 	close(proceed)
 	require.OK(t, require.Await(t, "the end", closed))
@@ -62,9 +61,7 @@ func TestMovingToSameTransaction(t *testing.T) {
 		}
 
 		after := w.deploy(t, storesFailures)
-		w.requirePublished(t, "order-1")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1")
+		w.awaitDone(t, "order-1")
 		require.Equal(t, "stats", after.stats(t), inbox.ConsumerStats{})
 	}))
 
@@ -73,9 +70,7 @@ func TestMovingToSameTransaction(t *testing.T) {
 		w.hoard(t, ids...)
 		w.deploy(t, storesFailures)
 
-		w.requirePublished(t, ids...)
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, ids...)
+		w.awaitDone(t, ids...)
 	}))
 
 	testdb.ForEachDialect(t, "handles messages once that come from the backlog and by redelivery", migrated(func(t *testing.T, db *testdb.DB) {
@@ -87,18 +82,19 @@ func TestMovingToSameTransaction(t *testing.T) {
 			after.deliver(t, ids...)
 		}
 
-		w.requirePublished(t, ids...)
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, ids...)
+		w.awaitDone(t, ids...)
 	}))
 
 	// Report: Wolverine 587, where recovery dispatched a message that was still being handled.
-	for name, handler := range map[string]func(*testdb.DB) message.HandlerFunc{"in InTx": byInTx, "under the middleware": byTx} {
+	for name, old := range map[string]struct {
+		mode    mode
+		handler func(*testdb.DB) message.HandlerFunc
+	}{"in InTx": {storedPlain, byInTx}, "under the middleware": {stored, byTx}} {
 		testdb.ForEachDialect(t, "does not touch what a worker of the old mode is handling, "+name, migrated(func(t *testing.T, db *testdb.DB) {
 			w := newWorld(t, db)
-			h := handler(db)
+			h := old.handler(db)
 			begun, proceed := make(chan struct{}, 1), make(chan struct{})
-			before := w.deploy(t, map[string]mode{"in InTx": storedPlain}[name].or(stored), handling(
+			before := w.deploy(t, old.mode, handling(
 				func(msg *message.Message) ([]*message.Message, error) {
 					begun <- struct{}{}
 					<-proceed
@@ -118,19 +114,10 @@ func TestMovingToSameTransaction(t *testing.T) {
 			close(proceed)
 			require.Await(t, "the ack of the new mode", delivered)
 
-			w.awaitNothingStored(t)
-			w.RequireOnce(t, "order-1")
+			w.AwaitOnce(t, "order-1")
 			require.Equal(t, "runs", w.runs.of("order-1"), 1)
 		}))
 	}
-}
-
-func (m mode) or(other mode) mode {
-	if m == "" {
-		return other
-	}
-
-	return m
 }
 
 // A redelivery in same-transaction mode must not override what store-then-process has decided about a message.

@@ -24,9 +24,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		after := w.deploy(t, stored)
 		after.deliver(t, "order-1", "order-2", "order-3")
 
-		w.requirePublished(t, "order-1", "order-2", "order-3")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1", "order-2", "order-3")
+		w.awaitDone(t, "order-1", "order-2", "order-3")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
 	}))
 
@@ -42,8 +40,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		after.deliver(t, "order-1", "order-2")
 
 		require.Eventually(t, "the other one is handled", func() bool { return len(w.Effects(t)) == 2 })
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1", "order-2")
+		w.AwaitOnce(t, "order-1", "order-2")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
 	}))
 
@@ -58,9 +55,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		after := w.deploy(t, stored)
 		after.deliver(t, "order-1", "order-2")
 
-		w.requirePublished(t, "order-1", "order-2")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1", "order-2")
+		w.awaitDone(t, "order-1", "order-2")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
 	}))
 
@@ -79,9 +74,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		after := w.deploy(t, storesFailures)
 		after.deliver(t, "order-1")
 
-		w.requirePublished(t, "order-1")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1")
+		w.awaitDone(t, "order-1")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
 	}))
 
@@ -107,9 +100,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		after := w.deploy(t, stored)
 		after.deliver(t, "order-1", "order-2")
 
-		w.requirePublished(t, "order-1", "order-2")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1", "order-2")
+		w.awaitDone(t, "order-1", "order-2")
 	}))
 
 	// The old mode is handling the event when the new one receives it.
@@ -134,9 +125,7 @@ func TestMovingToStoreThenProcess(t *testing.T) {
 		require.Await(t, "the ack of the old mode", handled)
 		require.Await(t, "the ack of the new mode", delivered)
 
-		w.requirePublished(t, "order-1")
-		w.awaitNothingStored(t)
-		w.RequireOnce(t, "order-1")
+		w.awaitDone(t, "order-1")
 		require.Equal(t, "runs", w.runs.of("order-1"), 1)
 	}))
 }
