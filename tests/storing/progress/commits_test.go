@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -44,8 +45,8 @@ func TestAnImplicitCommitLosesNoEvent(t *testing.T) {
 			hangAfter(t, db, statement, false)()
 
 			s := serve(t, db)
-			require.Eventually(t, "the redelivery's ack", func() bool { return s.isAcked("e1") })
-			require.Equal(t, "a duplicate is acked", s.isAcked("e1"), true)
+			require.Eventually(t, "the redelivery's ack", func() bool { return s.isAcked(t, "e1") })
+			require.Equal(t, "a duplicate is acked", s.isAcked(t, "e1"), true)
 			db.RequireOnce(t, "e1")
 		})
 	}
@@ -61,11 +62,11 @@ func TestAnImplicitCommitLosesNoEvent(t *testing.T) {
 		kill := hangAfter(t, db, "TRUNCATE {t}", false)
 
 		s := serve(t, db)
-		require.Equal(t, "the early redelivery is acked", s.isAcked("e1"), false)
+		require.Equal(t, "the early redelivery is acked", s.isAcked(t, "e1"), false)
 		require.Equal(t, "calls", len(s.handled), 0)
 
 		kill()
-		require.Eventually(t, "the redelivery's ack", func() bool { return s.isAcked("e1") })
+		require.Eventually(t, "the redelivery's ack", func() bool { return s.isAcked(t, "e1") })
 		db.RequireOnce(t, "e1")
 	})
 }
@@ -121,14 +122,11 @@ func TestAHandlerThatEndsWithAnImplicitCommitRunsOnce(t *testing.T) {
 	}
 }
 
-func (s *service) isAcked(id string) bool {
+func (s *service) isAcked(t *testing.T, id string) bool {
+	t.Helper()
+
 	msg := message.NewMessage(id, nil)
 	s.orders <- msg
 
-	select {
-	case <-msg.Acked():
-		return true
-	case <-msg.Nacked():
-		return false
-	}
+	return running.AwaitAnswer(t, msg)
 }

@@ -148,21 +148,3 @@ func (s *service) requireOrder(t *testing.T, want []string) {
 
 	require.Equal(t, "the order", got, want)
 }
-
-// storeBacklog leaves due messages in the table.
-func storeBacklog(t *testing.T, db *testdb.DB, messages ...*message.Message) {
-	t.Helper()
-
-	ib, orders := db.New(t), running.NewBroker()
-	require.OK(t, ib.Pause(t.Context(), "billing"))
-
-	sub, err := ib.Subscriber("billing", orders)
-	require.OK(t, err)
-
-	_, err = sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
-
-	orders.Deliver(t, messages...)
-	require.OK(t, sub.Close())
-	require.OK(t, ib.Resume(t.Context(), "billing"))
-}

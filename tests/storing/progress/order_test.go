@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -32,7 +33,7 @@ func TestASerialSubscriberKeepsItsOrder(t *testing.T) {
 	ids := running.Numbered("e%d", 30)
 
 	testdb.ForEachDialect(t, "through a kill during a handler", func(t *testing.T, db *testdb.DB) {
-		storeBacklog(t, db, ofSize(0, ids)...)
+		fixture.StoreBacklog(t, db.New(t), ofSize(0, ids)...)
 		child{Stores: true, HangsAt: ids[10]}.start(t, db).Kill(t)
 
 		serve(t, db, inbox.WithLease(lease)).requireOrder(t, ids[10:])
@@ -40,7 +41,7 @@ func TestASerialSubscriberKeepsItsOrder(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.Postgres, "through a lost answer to a fetch", func(t *testing.T, direct *testdb.DB) {
-		storeBacklog(t, direct, ofSize(0, ids)...)
+		fixture.StoreBacklog(t, direct.New(t), ofSize(0, ids)...)
 
 		// The commit of each fetch needs a lock on a table.
 		gate := direct.Table("gate")
@@ -49,12 +50,7 @@ func TestASerialSubscriberKeepsItsOrder(t *testing.T) {
 		direct.Exec(t, "CREATE CONSTRAINT TRIGGER gate AFTER UPDATE ON "+direct.Table("inbox_payloads")+
 			" INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION "+gate+"()")
 
-		holder, err := direct.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		_, err = holder.Exec("LOCK TABLE " + gate)
-		require.OK(t, err)
-
+		holder := direct.Hold(t, "LOCK TABLE "+gate)
 		db, cable := direct.ThroughWire(t)
 		s := serve(t, db, inbox.WithLease(lease))
 
@@ -71,22 +67,16 @@ func TestASerialSubscriberKeepsItsOrder(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.Servers, "and does not wait for another instance's transaction", func(t *testing.T, db *testdb.DB) {
-		storeBacklog(t, db, ofSize(0, ids)...)
+		fixture.StoreBacklog(t, db.New(t), ofSize(0, ids)...)
 		child{Stores: true, HangsAt: ids[0], Lease: time.Hour}.start(t, db)
 
 		serve(t, db, inbox.WithLease(time.Hour)).requireOrder(t, ids[1:])
 	})
 
 	testdb.ForEach(t, testdb.Servers, "and works beside an instance that is alive", func(t *testing.T, db *testdb.DB) {
-		storeBacklog(t, db, ofSize(0, ids)...)
+		fixture.StoreBacklog(t, db.New(t), ofSize(0, ids)...)
 
-		first := db.New(t)
-
-		sub, err := first.Subscriber("billing", running.NewBroker(), inbox.WithLease(lease))
-		running.CloseLater(t, sub, err)
-
-		messages, err := sub.Subscribe(t.Context(), "orders")
-		require.OK(t, err)
+		messages, _ := fixture.Subscribe(t, db.New(t), running.NewBroker(), inbox.WithLease(lease))
 
 		slow := require.Await(t, "the first message", messages)
 		defer slow.Nack()
@@ -108,7 +98,7 @@ func TestASlowLink(t *testing.T) {
 
 	testdb.ForEach(t, engines, "gets smaller fetches", func(t *testing.T, direct *testdb.DB) {
 		ids := running.Numbered("e%d", 16)
-		storeBacklog(t, direct, ofSize(192<<10, ids)...)
+		fixture.StoreBacklog(t, direct.New(t), ofSize(192<<10, ids)...)
 
 		db, cable := direct.ThroughWire(t)
 		cable.Delay(delay)
@@ -118,7 +108,7 @@ func TestASlowLink(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "delivers a message whose fetch outlasts its lease", func(t *testing.T, direct *testdb.DB) {
-		storeBacklog(t, direct, ofSize(1<<20, []string{"large"})...)
+		fixture.StoreBacklog(t, direct.New(t), ofSize(1<<20, []string{"large"})...)
 
 		db, cable := direct.ThroughWire(t)
 		cable.Delay(2 * delay)
@@ -129,7 +119,7 @@ func TestASlowLink(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "delivers a message whose fetch outlasts the limit of a statement", func(t *testing.T, direct *testdb.DB) {
-		storeBacklog(t, direct, ofSize(2<<20, []string{"large"})...)
+		fixture.StoreBacklog(t, direct.New(t), ofSize(2<<20, []string{"large"})...)
 
 		db, cable := direct.ThroughWire(t)
 		db.SetDuration(t, "Statement", time.Second)
@@ -141,7 +131,7 @@ func TestASlowLink(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "logs a message that is too large for the longest fetch", func(t *testing.T, direct *testdb.DB) {
-		storeBacklog(t, direct, ofSize(14<<20, []string{"large"})...)
+		fixture.StoreBacklog(t, direct.New(t), ofSize(14<<20, []string{"large"})...)
 
 		db, cable := direct.ThroughWire(t)
 		db.SetDuration(t, "Statement", 25*delay) // enough for the round trips of a new connection and a small statement
