@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // placing returns a command handler that writes its effect, and fails in its first runs.
@@ -38,7 +39,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		s := newCQRSRouter(t)
 		s.addCommandHandler(t, false, nil, s.placing(&runs, 2))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 3 {
 			s.deliver(t, "c1", placeOrder{"o1"})
@@ -56,7 +57,7 @@ func TestCommandProcessor(t *testing.T) {
 
 		s := newCQRSRouter(t)
 		s.addCommandHandler(t, true, nil, s.placing(&runs, 1))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 2 {
 			s.deliver(t, "c1", placeOrder{"o1"})
@@ -78,7 +79,7 @@ func TestCommandProcessor(t *testing.T) {
 				return p.Handler.Handle(p.Message.Context(), p.Command)
 			})
 		}, s.placing(&runs, 1))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 2 {
 			s.deliver(t, "c1", placeOrder{"o1"})
@@ -105,7 +106,7 @@ func TestCommandProcessor(t *testing.T) {
 
 			return err
 		}, s.placing(&runs, 1))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		s.deliver(t, "c1", placeOrder{"o1"})
 		require.Equal(t, "runs", runs, 1)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // noting returns an event handler that writes its name and the order, and fails in its first runs.
@@ -39,7 +40,7 @@ func TestEventProcessor(t *testing.T) {
 		s.addEventHandlers(t, false,
 			cqrs.NewEventHandler("invoice", s.noting("invoice", 0)),
 			cqrs.NewEventHandler("ship", s.noting("ship", 2)))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 3 {
 			s.deliver(t, "e1", orderPlaced{"o1"})
@@ -54,7 +55,7 @@ func TestEventProcessor(t *testing.T) {
 
 		s := newCQRSRouter(t)
 		s.addEventHandlers(t, false, cqrs.NewEventHandler("invoice", s.noting("invoice", 0)))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		config := cqrs.EventBusConfig{
 			GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) { return "shop", nil },
@@ -85,7 +86,7 @@ func TestEventProcessor(t *testing.T) {
 
 		s := newCQRSRouter(t)
 		s.addEventHandlers(t, true, cqrs.NewEventHandler("invoice", s.noting("invoice", 0)))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		s.deliver(t, "e1", orderCancelled{"o1"})
 		s.db.RequireOnce(t)
@@ -103,7 +104,7 @@ func TestEventGroupProcessor(t *testing.T) {
 		s.addGroup(t, "order-events", false,
 			cqrs.NewGroupEventHandler(s.noting("invoice", 0)),
 			cqrs.NewGroupEventHandler(s.noting("ship", 0)))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 3 {
 			s.deliver(t, "e1", orderPlaced{"o1"})
@@ -131,7 +132,7 @@ func TestEventGroupProcessor(t *testing.T) {
 				return s.db.WriteEffectInTx(ctx, "invoice "+ev.Order)
 			}),
 			cqrs.NewGroupEventHandler(ship))
-		s.start(t)
+		running.Run(t, s.Router)
 
 		for range 2 {
 			s.deliver(t, "e1", orderPlaced{"o1"})
@@ -148,13 +149,13 @@ func TestEventGroupProcessor(t *testing.T) {
 
 		s := newCQRSRouter(t)
 		s.addGroup(t, "order-events", true, cqrs.NewGroupEventHandler(s.noting("invoice", 0)))
-		s.start(t)
+		running.Run(t, s.Router)
 		s.deliver(t, "e1", orderCancelled{"o1"})
 		s.requireRecorded(t, "order-events orderCancelled e1")
 
-		next := s.nextVersion(t)
+		next := newCQRSRouterOn(t, s.db) // after a deployment
 		next.addGroup(t, "order-events", true, next.refunding())
-		next.start(t)
+		running.Run(t, next.Router)
 		next.deliver(t, "e1", orderCancelled{"o1"})
 		next.db.RequireOnce(t)
 	})
@@ -165,24 +166,17 @@ func TestEventGroupProcessor(t *testing.T) {
 		s := newCQRSRouter(t)
 		s.AddMiddleware(skipUnless(marshaler.Name(orderPlaced{})))
 		s.addGroup(t, "order-events", false, cqrs.NewGroupEventHandler(s.noting("invoice", 0)))
-		s.start(t)
+		running.Run(t, s.Router)
 		s.deliver(t, "e1", orderCancelled{"o1"})
 		s.deliver(t, "e2", orderPlaced{"o2"})
 		s.requireRecorded(t, "order-events orderPlaced e2")
 
-		next := s.nextVersion(t)
+		next := newCQRSRouterOn(t, s.db) // after a deployment
 		next.addGroup(t, "order-events", false, next.refunding())
-		next.start(t)
+		running.Run(t, next.Router)
 		next.deliver(t, "e1", orderCancelled{"o1"})
 		next.db.RequireOnce(t, "invoice o2", "refund o1")
 	})
-}
-
-// nextVersion returns the service after a deployment: with the same database, and other handlers.
-func (s *cqrsRouter) nextVersion(t testing.TB) *cqrsRouter {
-	t.Helper()
-
-	return newCQRSRouterOn(t, s.db)
 }
 
 func (s *cqrsRouter) refunding() cqrs.GroupEventHandler {
@@ -192,13 +186,11 @@ func (s *cqrsRouter) refunding() cqrs.GroupEventHandler {
 }
 
 func skipUnless(known string) message.HandlerMiddleware {
-	return func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			if marshaler.NameFromMessage(msg) != known {
-				return nil, inbox.ErrSkip
-			}
-
-			return h(msg)
+	return running.Before(func(msg *message.Message) error {
+		if marshaler.NameFromMessage(msg) != known {
+			return inbox.ErrSkip
 		}
-	}
+
+		return nil
+	})
 }

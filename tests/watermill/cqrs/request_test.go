@@ -25,28 +25,8 @@ type desk struct {
 	ib      *inbox.Inbox
 	bus     *cqrs.CommandBus
 	backend requestreply.Backend[requestreply.NoResult]
-	sent    *sentAnswers
-}
-
-// sentAnswers is a publisher that notes which effects were committed when an answer was sent.
-type sentAnswers struct {
-	message.Publisher
-	db       *testdb.DB
-	t        testing.TB
-	failures int // how many answers to fail for, first
-	effects  []map[string]int
-}
-
-func (s *sentAnswers) Publish(topic string, messages ...*message.Message) error {
-	if s.failures > 0 {
-		s.failures--
-
-		return errors.New("the broker is away")
-	}
-
-	s.effects = append(s.effects, s.db.Effects(s.t))
-
-	return s.Publisher.Publish(topic, messages...)
+	sent    running.Recorder             // publishes the answers
+	effects running.List[map[string]int] // what was committed when each answer was sent
 }
 
 // newDesk returns a service with one command handler, which is done when it has answered.
@@ -59,8 +39,14 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *cq
 	answers := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	t.Cleanup(func() { require.OK(t, answers.Close()) })
 
-	d := &desk{cqrsRouter: &cqrsRouter{router, db, pubsub}, ib: db.New(t), sent: &sentAnswers{Publisher: answers, db: db, t: t}}
-	r := replies{d.sent, func(err error) bool { return errors.Is(err, errBusiness) }}
+	d := &desk{cqrsRouter: &cqrsRouter{router, db, pubsub}, ib: db.New(t)}
+	d.sent.Before = func(topic string, messages ...*message.Message) error {
+		d.effects.Add(db.Effects(t))
+
+		return answers.Publish(topic, messages...)
+	}
+
+	r := replies{&d.sent, func(err error) bool { return errors.Is(err, errBusiness) }}
 	router.AddMiddleware(r.Send, d.ib.Middleware, r.Keep)
 
 	var err error
@@ -153,7 +139,7 @@ func TestRequestReply(t *testing.T) {
 				" DEFERRABLE INITIALLY DEFERRED)")
 
 			require.OK(t, d.ask(t, "o1"))
-			require.Equal(t, "effects when answers were sent", d.sent.effects, []map[string]int{{"reserve o1": 1}})
+			require.Equal(t, "effects when answers were sent", d.effects.All(), []map[string]int{{"reserve o1": 1}})
 		})
 	}
 
@@ -169,7 +155,7 @@ func TestRequestReply(t *testing.T) {
 		})
 
 		require.OK(t, d.ask(t, "o1"))
-		require.Equal(t, "effects when answers were sent", d.sent.effects, []map[string]int{{"reserve o1": 1}})
+		require.Equal(t, "effects when answers were sent", d.effects.All(), []map[string]int{{"reserve o1": 1}})
 	})
 
 	t.Run("an answer that could not be sent is sent later, and again if the command comes again", func(t *testing.T) {
@@ -177,7 +163,7 @@ func TestRequestReply(t *testing.T) {
 
 		runs := 0
 		d := newDesk(t, false, func(_ context.Context, _ *cqrsRouter, run int) error { runs = run; return nil })
-		d.sent.failures = 2
+		d.sent.FailNext(2, errors.New("the broker is away"))
 
 		for range 2 {
 			require.OK(t, d.ask(t, "o1"))
@@ -185,7 +171,7 @@ func TestRequestReply(t *testing.T) {
 		}
 
 		require.Equal(t, "runs", runs, 1)
-		require.Equal(t, "answers", len(d.sent.effects), 2)
+		require.Equal(t, "answers", len(d.effects.All()), 2)
 		d.db.RequireOnce(t, "reserve o1")
 	})
 

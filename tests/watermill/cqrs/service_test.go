@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -45,15 +44,7 @@ func newCQRSRouterOn(t testing.TB, db *testdb.DB) *cqrsRouter {
 	router := running.NewRouter(t)
 	router.AddMiddleware(db.New(t).Middleware)
 
-	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
-
-	return &cqrsRouter{router, db, pubsub}
-}
-
-func (s *cqrsRouter) start(t testing.TB) {
-	t.Helper()
-	t.Cleanup(func() { require.OK(t, s.pubsub.Close()) })
-	running.Run(t, s.Router)
+	return &cqrsRouter{router, db, running.NewPubSub(t)}
 }
 
 // deliver publishes a command or event with this id, and returns when all its handlers have acked it.
