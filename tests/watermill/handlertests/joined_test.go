@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -61,19 +60,14 @@ func TestInboxsDB(t *testing.T) {
 			t.Parallel()
 
 			env, charges, insert := newEnv(t, engine)
-			r := &recorder{TB: t}
-
-			var test sync.WaitGroup
-
-			test.Go(func() {
+			failure := failureOf(t, func(r *recorder) {
 				inboxtest.RequireOnce(r, env, func(*message.Message) error {
 					_, err := env.Inbox.DB().Exec(insert, "1")
 
 					return err
 				}, order("1"), count(r, charges))
 			})
-			test.Wait()
-			require.ErrorNames(t, errors.New(r.failure), "lacks the handler's context", "joined_test.go:")
+			require.Contains(t, failure, "lacks the handler's context", "joined_test.go:")
 		})
 	}
 }

@@ -81,25 +81,18 @@ func judge(t *testing.T, db *testdb.DB, h func(context.Context, repository, mess
 	})
 	test.Wait()
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	return r.failure + r.warnings
+	return r.failure + strings.Join(r.warnings.All(), "")
 }
 
 // strictRecorder also records the failures of StrictLogger.
 type strictRecorder struct {
 	recorder
 
-	mu       sync.Mutex
-	warnings string
+	warnings running.List[string]
 }
 
 func (r *strictRecorder) Errorf(format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.warnings += fmt.Sprintf(format, args...)
+	r.warnings.Add(fmt.Sprintf(format, args...))
 }
 
 func TestACorrectHandlerPassesUnderStrictLogger(t *testing.T) {

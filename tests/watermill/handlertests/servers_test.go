@@ -5,7 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"runtime"
-	"strings"
+	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/inboxtest"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -44,21 +45,8 @@ func TestServers(t *testing.T) {
 				return err
 			}
 
-			r := &recorder{TB: t}
-			done := make(chan struct{})
-
-			go func() {
-				defer close(done)
-
-				inboxtest.RequireOnce(r, env, charge, order("1"), count(r, charges))
-			}()
-
-			<-done
-
-			const says = "the effect is +1 instead of 0: the handler writes outside of the transaction"
-			if !strings.Contains(r.failure, says) {
-				t.Errorf("failure does not say %q, but: %s", says, r.failure)
-			}
+			failure := failureOf(t, func(r *recorder) { inboxtest.RequireOnce(r, env, charge, order("1"), count(r, charges)) })
+			require.Contains(t, failure, "the effect is +1 instead of 0: the handler writes outside of the transaction")
 		})
 	}
 }
@@ -72,6 +60,19 @@ type recorder struct {
 func (r *recorder) Fatalf(format string, args ...any) {
 	r.failure = fmt.Sprintf(format, args...)
 	runtime.Goexit()
+}
+
+// failureOf runs test with a recorder, in a goroutine that a failure may end.
+func failureOf(t *testing.T, test func(r *recorder)) string {
+	t.Helper()
+
+	var ended sync.WaitGroup
+
+	r := &recorder{TB: t}
+	ended.Go(func() { test(r) })
+	ended.Wait()
+
+	return r.failure
 }
 
 func order(id string) *message.Message {
