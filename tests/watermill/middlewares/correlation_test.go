@@ -3,7 +3,6 @@ package middlewares_test
 import (
 	"database/sql"
 	"errors"
-	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -13,20 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
-
-// failsFirst is a publisher whose first Publish fails.
-type failsFirst struct {
-	message.Publisher
-	calls *atomic.Int32
-}
-
-func (f failsFirst) Publish(topic string, messages ...*message.Message) error {
-	if f.calls.Add(1) == 1 {
-		return errors.New("the broker is away")
-	}
-
-	return f.Publisher.Publish(topic, messages...)
-}
 
 // correlated returns an order with a correlation id.
 func correlated(id, correlation string) *message.Message {
@@ -44,24 +29,21 @@ func TestCorrelationID(t *testing.T) {
 	t.Run("inside is stored with the outputs, which carry it when a redelivery publishes them", func(t *testing.T) {
 		t.Parallel()
 
-		var (
-			s     = newStation(t)
-			ib    = s.db.New(t)
-			w     = s.work(nil)
-			calls atomic.Int32
-		)
-
+		s := newStation(t)
+		w := s.work(nil)
 		w.outs = oneReceipt
-		published := running.Collect(t, s.pubsub, receipts)
 
-		s.startPublishing(t, failsFirst{s.pubsub, &calls}, w, ib.Middleware, middleware.CorrelationID)
+		published := new(running.Sink)
+		published.FailNext(1, errors.New("the broker is away"))
+
+		s.startPublishing(t, published, w, s.ib.Middleware, middleware.CorrelationID)
 		s.publish(t, correlated("e1", "c1"))
 		s.publish(t, newOrder("e1")) // publishes nothing
 
 		w.requireRuns(t, 1)
-		require.Equal(t, "calls of Publish", calls.Load(), 2)
-		require.Equal(t, "published receipts", running.UUIDs(published()), []string{"receipt"})
-		require.Equal(t, "correlation", middleware.MessageCorrelationID(published()[0]), "c1")
+		require.Equal(t, "calls of Publish", published.Calls(), 2)
+		require.Equal(t, "published receipts", published.UUIDs(), []string{"receipt"})
+		require.Equal(t, "correlation", middleware.MessageCorrelationID(published.Messages()[0]), "c1")
 	})
 
 	t.Run("inside reaches outputs that go through an outbox; outside comes too late for them", func(t *testing.T) {
@@ -69,13 +51,13 @@ func TestCorrelationID(t *testing.T) {
 
 		for where, want := range map[string]string{"inside": "c1", "outside": ""} {
 			s := newStation(t)
-			ib := s.db.New(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
-				return tablePublisher{tx, s.db.Table("effects")}, nil
+			s.ib = s.db.New(t, inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
+				return outbox(tx, s.db.Table("effects")), nil
 			}))
 			w := s.work(nil)
 			w.outs = oneReceipt
 
-			middlewares := []message.HandlerMiddleware{ib.Middleware, middleware.CorrelationID}
+			middlewares := []message.HandlerMiddleware{s.ib.Middleware, middleware.CorrelationID}
 			if where == "outside" {
 				middlewares[0], middlewares[1] = middlewares[1], middlewares[0]
 			}
@@ -92,22 +74,11 @@ func TestCorrelationID(t *testing.T) {
 	})
 }
 
-// tablePublisher is a minimal outbox.
-type tablePublisher struct {
-	tx    *sql.Tx
-	table string
+// outbox returns a minimal publisher that writes to a table.
+func outbox(tx *sql.Tx, table string) message.Publisher {
+	return &running.Sink{Check: func(_ string, msg *message.Message) error {
+		_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+table+" (event, note) VALUES ($1, $2)", msg.UUID, middleware.MessageCorrelationID(msg))
+
+		return err
+	}}
 }
-
-func (p tablePublisher) Publish(_ string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		_, err := p.tx.ExecContext(msg.Context(), "INSERT INTO "+p.table+" (event, note) VALUES ($1, $2)",
-			msg.UUID, middleware.MessageCorrelationID(msg))
-		if err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-func (p tablePublisher) Close() error { return nil }

@@ -18,12 +18,11 @@ func TestIgnoreErrors(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(1)
 		w.outs = oneReceipt
 		published := running.Collect(t, s.pubsub, receipts)
 
-		s.startPublishing(t, s.pubsub, w, ignore.Middleware, ib.Middleware)
+		s.startPublishing(t, s.pubsub, w, ignore.Middleware, s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		w.requireRuns(t, 1)
@@ -39,12 +38,11 @@ func TestIgnoreErrors(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(1)
 		w.outs = oneReceipt
 		published := running.Collect(t, s.pubsub, receipts)
 
-		s.startPublishing(t, s.pubsub, w, ib.Middleware, ignore.Middleware)
+		s.startPublishing(t, s.pubsub, w, s.ib.Middleware, ignore.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		w.requireRuns(t, 1)

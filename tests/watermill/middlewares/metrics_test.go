@@ -22,11 +22,10 @@ func TestMetrics(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		registry := prometheus.NewRegistry()
 
 		metrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(s.Router)
-		s.start(t, s.failing(1), ib.Middleware)
+		s.start(t, s.failing(1), s.ib.Middleware)
 
 		for range 3 { // a failure, a success and two duplicates
 			s.publish(t, newOrder("e1"))
@@ -47,11 +46,10 @@ func TestMetrics(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		registry := prometheus.NewRegistry()
 		inner := metrics.NewPrometheusMetricsBuilder(registry, "", "").NewRouterMiddleware()
 
-		s.start(t, s.failing(1), ib.Middleware, inner.Middleware)
+		s.start(t, s.failing(1), s.ib.Middleware, inner.Middleware)
 
 		for range 3 {
 			s.publish(t, newOrder("e1"))
@@ -67,13 +65,13 @@ func TestWatermillsMetricsNameAWrappedPublisherAfterTheWrapper(t *testing.T) {
 	t.Parallel()
 
 	s := newStation(t)
-	ib, registry, orders := s.db.New(t), prometheus.NewRegistry(), running.NewBroker()
+	registry, orders := prometheus.NewRegistry(), running.NewBroker()
 
-	events, err := ib.Publisher("events", running.NewPubSub(t))
+	events, err := s.ib.Publisher("events", running.NewPubSub(t))
 	require.OK(t, err)
 
 	metrics.NewPrometheusMetricsBuilder(registry, "", "").AddPrometheusRouterMetrics(s.Router)
-	s.AddMiddleware(ib.Middleware)
+	s.AddMiddleware(s.ib.Middleware)
 	s.AddHandler("billing", "orders", orders, "invoices", events, func(*message.Message) ([]*message.Message, error) {
 		return []*message.Message{message.NewMessage("invoice", nil)}, nil
 	})

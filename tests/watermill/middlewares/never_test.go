@@ -20,13 +20,12 @@ func TestInstantAck(t *testing.T) {
 		t.Parallel()
 
 		var (
-			s  = newStation(t)
-			ib = s.db.New(t)
-			w  = s.work(nil)
-			l  log
+			s = newStation(t)
+			w = s.work(nil)
+			l log
 		)
 
-		s.start(t, w, l.middleware, middleware.InstantAck, ib.Middleware)
+		s.start(t, w, l.middleware, middleware.InstantAck, s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		require.Eventually(t, "the delivery ended", func() bool { return len(l.deliveries()) == 1 })
@@ -41,7 +40,7 @@ func TestInstantAck(t *testing.T) {
 		s := newStation(t)
 		w := s.failing(1)
 
-		s.start(t, w, s.db.New(t).Middleware, middleware.InstantAck)
+		s.start(t, w, s.ib.Middleware, middleware.InstantAck)
 		s.publish(t, newOrder("e1"))
 		s.db.AwaitEffects(t, "e1")
 		w.requireRuns(t, 2)
@@ -75,10 +74,9 @@ func TestDeduplicator(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(1)
 
-		s.start(t, w, ib.Middleware)
+		s.start(t, w, s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 		s.publish(t, newOrder("e1"))
 
@@ -90,10 +88,9 @@ func TestDeduplicator(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(1)
 
-		s.start(t, w, deduplicator(), ib.Middleware)
+		s.start(t, w, deduplicator(), s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		w.requireRuns(t, 1)
@@ -104,10 +101,9 @@ func TestDeduplicator(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(1)
 
-		s.start(t, w, ib.Middleware, deduplicator())
+		s.start(t, w, s.ib.Middleware, deduplicator())
 		s.publish(t, newOrder("e1"))
 
 		w.requireRuns(t, 1)

@@ -2,6 +2,7 @@ package middlewares_test
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestThrottle(t *testing.T) {
@@ -25,7 +27,6 @@ func TestThrottle(t *testing.T) {
 
 		var (
 			s       = newStation(t)
-			ib      = s.db.New(t)
 			l       log
 			arrived sync.WaitGroup
 			open    = make(chan int, messages)
@@ -51,7 +52,7 @@ func TestThrottle(t *testing.T) {
 		})
 
 		s.pubsub = gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{}) // delivers all messages at once
-		s.start(t, w, l.middleware, meet, ib.Middleware)
+		s.start(t, w, l.middleware, meet, s.ib.Middleware)
 
 		require.OK(t, s.pubsub.Publish(orders, newOrder("e1"), newOrder("e2")))
 		require.Equal(t, "transactions open when the first handler ran", require.Await(t, "the first handler", open), 1)
@@ -68,20 +69,15 @@ func TestCircuitBreaker(t *testing.T) {
 
 		var (
 			s        = newStation(t)
-			ib       = s.db.New(t)
 			outer    log
-			mu       sync.Mutex
-			outcomes []error
+			outcomes running.List[error]
 		)
 
 		breaker := middleware.NewCircuitBreaker(gobreaker.Settings{
 			Timeout:     3 * time.Second, // a redelivery reaches it before, also on a busy machine
 			ReadyToTrip: func(c gobreaker.Counts) bool { return c.ConsecutiveFailures == 2 },
 			IsSuccessful: func(err error) bool {
-				mu.Lock()
-				defer mu.Unlock()
-
-				outcomes = append(outcomes, err)
+				outcomes.Add(err)
 
 				return err == nil
 			},
@@ -95,7 +91,7 @@ func TestCircuitBreaker(t *testing.T) {
 			return nil
 		})
 
-		s.start(t, w, outer.middleware, ib.Middleware, breaker.Middleware)
+		s.start(t, w, outer.middleware, s.ib.Middleware, breaker.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		for range 3 {
@@ -104,19 +100,9 @@ func TestCircuitBreaker(t *testing.T) {
 
 		s.publish(t, newOrder("e2")) // fails twice, is refused until the breaker allows an attempt, and succeeds
 
-		refused := 0
-
-		for _, err := range outer.deliveries() {
-			if errors.Is(err, gobreaker.ErrOpenState) {
-				refused++
-			}
-		}
-
-		if refused == 0 {
-			t.Error("the breaker never opened")
-		}
-
-		require.Equal(t, "outcomes that the breaker counted", outcomes, []error{nil, errBusiness, errBusiness, nil})
+		isRefusal := func(err error) bool { return errors.Is(err, gobreaker.ErrOpenState) }
+		require.Equal(t, "the breaker has opened", slices.ContainsFunc(outer.deliveries(), isRefusal), true)
+		require.Equal(t, "outcomes that the breaker counted", outcomes.All(), []error{nil, errBusiness, errBusiness, nil})
 		w.requireRuns(t, 4)
 		s.db.RequireOnce(t, "e1", "e2")
 		s.requireRecorded(t, 2)

@@ -20,17 +20,17 @@ type noteKey struct{}
 func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 	t.Parallel()
 
-	type adder func(t *testing.T, s *station, ib *inbox.Inbox, h message.NoPublishHandlerFunc)
+	type adder func(t *testing.T, s *station, h message.NoPublishHandlerFunc)
 
-	plainly := func(_ *testing.T, s *station, _ *inbox.Inbox, h message.NoPublishHandlerFunc) {
+	plainly := func(_ *testing.T, s *station, h message.NoPublishHandlerFunc) {
 		s.AddConsumerHandler("billing", orders, s.pubsub, h)
 	}
-	withAddHandler := func(t *testing.T, s *station, ib *inbox.Inbox, h message.NoPublishHandlerFunc) {
-		_, err := ib.AddConsumerHandler(s.Router, "billing", orders, s.pubsub, h, inbox.WithoutOrder())
+	withAddHandler := func(t *testing.T, s *station, h message.NoPublishHandlerFunc) {
+		_, err := s.ib.AddConsumerHandler(s.Router, "billing", orders, s.pubsub, h, inbox.WithoutOrder())
 		require.OK(t, err)
 	}
-	withSubscriber := func(t *testing.T, s *station, ib *inbox.Inbox, h message.NoPublishHandlerFunc) {
-		sub, err := ib.Subscriber("billing", s.pubsub)
+	withSubscriber := func(t *testing.T, s *station, h message.NoPublishHandlerFunc) {
+		sub, err := s.ib.Subscriber("billing", s.pubsub)
 		require.OK(t, err)
 		s.AddConsumerHandler("billing", orders, sub, h)
 	}
@@ -57,11 +57,10 @@ func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s, seen, ended := newStation(t), make(chan []any, 1), make(chan (<-chan struct{}), 1)
-			ib := s.db.New(t, inbox.WithoutHandlers(c.excluded))
+			s, seen, ended := newStation(t, inbox.WithoutHandlers(c.excluded)), make(chan []any, 1), make(chan (<-chan struct{}), 1)
 
 			if c.isNested {
-				s.AddMiddleware(ib.Middleware)
+				s.AddMiddleware(s.ib.Middleware)
 			}
 
 			var first sync.Once
@@ -76,8 +75,8 @@ func TestAMessageThatTheInboxPassesThroughKeepsALiveContext(t *testing.T) {
 				}
 			}
 
-			s.AddMiddleware(inFront, c.inbox(ib), middleware.Timeout(require.Patience))
-			c.add(t, s, ib, func(msg *message.Message) error {
+			s.AddMiddleware(inFront, c.inbox(s.ib), middleware.Timeout(require.Patience))
+			c.add(t, s, func(msg *message.Message) error {
 				ended <- msg.Context().Done()
 				msg.SetContext(context.WithValue(msg.Context(), noteKey{}, "note"))
 
@@ -105,14 +104,13 @@ func TestALeftOutHandlerIsRetriedWithALiveContext(t *testing.T) {
 			t.Parallel()
 
 			var (
-				s     = newStation(t)
-				ib    = s.db.New(t, inbox.WithoutHandlers("billing"))
+				s     = newStation(t, inbox.WithoutHandlers("billing"))
 				l     log
 				calls int
 			)
 
 			s.AddMiddleware(l.middleware, middleware.Retry{MaxRetries: failures, MaxInterval: time.Microsecond}.Middleware,
-				middleware.Recoverer, ib.Middleware, middleware.Timeout(require.Patience))
+				middleware.Recoverer, s.ib.Middleware, middleware.Timeout(require.Patience))
 			s.AddConsumerHandler("billing", orders, s.pubsub, func(msg *message.Message) error {
 				if calls++; calls <= failures {
 					return fail()

@@ -2,7 +2,6 @@ package middlewares_test
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -13,20 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-// watched is a publisher that calls a function before it publishes.
-type watched struct {
-	message.Publisher
-	before func(msg *message.Message)
-}
-
-func (w watched) Publish(topic string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		w.before(msg)
-	}
-
-	return w.Publisher.Publish(topic, messages...)
-}
-
 func TestPoisonQueue(t *testing.T) {
 	t.Parallel()
 
@@ -35,25 +20,26 @@ func TestPoisonQueue(t *testing.T) {
 
 		var (
 			s    = newStation(t)
-			ib   = s.db.New(t)
 			w    = s.failing(1)
 			open []int
 		)
 
-		poisoned := running.Collect(t, s.pubsub, poison)
-		mw, err := middleware.PoisonQueue(watched{s.pubsub, func(*message.Message) {
+		graveyard := &running.Sink{Check: func(string, *message.Message) error {
 			open = append(open, s.openTransactions())
-		}}, poison)
+
+			return nil
+		}}
+		mw, err := middleware.PoisonQueue(graveyard, poison)
 		require.OK(t, err)
 
-		s.start(t, w, mw, ib.Middleware)
+		s.start(t, w, mw, s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		s.requireNothing(t)
 		require.Equal(t, "transactions open while it was published", open, []int{0})
-		require.Equal(t, "poisoned messages", len(poisoned()), 1)
+		require.Equal(t, "poisoned messages", len(graveyard.On(poison)), 1)
 
-		dead := poisoned()[0]
+		dead := graveyard.On(poison)[0]
 		require.Equal(t, "id", dead.UUID, "e1")
 		require.Equal(t, "reason", dead.Metadata.Get(middleware.ReasonForPoisonedKey), errBusiness.Error())
 		require.Equal(t, "handler", dead.Metadata.Get(middleware.PoisonedHandlerKey), "billing")
@@ -69,7 +55,6 @@ func TestPoisonQueue(t *testing.T) {
 
 		var (
 			s         = newStation(t)
-			ib        = s.db.New(t)
 			graveyard = running.NewPubSub(t) // a separate one, because the router closes the one that it reads from
 			entered   = make(chan struct{})
 		)
@@ -85,11 +70,9 @@ func TestPoisonQueue(t *testing.T) {
 		mw, err := middleware.PoisonQueue(graveyard, poison)
 		require.OK(t, err)
 
-		s.start(t, w, mw, ib.Middleware)
+		s.start(t, w, mw, s.ib.Middleware)
 
-		published := make(chan error, 1)
-
-		go func() { published <- s.pubsub.Publish(orders, newOrder("e1")) }()
+		published := running.Go(func() error { return s.pubsub.Publish(orders, newOrder("e1")) })
 
 		require.Await(t, "the handler", entered)
 		require.OK(t, s.Close())
@@ -102,11 +85,8 @@ func TestPoisonQueue(t *testing.T) {
 	t.Run("outside, with a filter, takes messages without an id and leaves others to be redelivered", func(t *testing.T) {
 		t.Parallel()
 
-		var (
-			s  = newStation(t)
-			ib = s.db.New(t)
-			w  = s.failing(1)
-		)
+		s := newStation(t)
+		w := s.failing(1)
 
 		poisoned := running.Collect(t, s.pubsub, poison)
 		mw, err := middleware.PoisonQueueWithFilter(s.pubsub, poison, func(err error) bool {
@@ -114,17 +94,13 @@ func TestPoisonQueue(t *testing.T) {
 		})
 		require.OK(t, err)
 
-		s.start(t, w, mw, ib.Middleware)
+		s.start(t, w, mw, s.ib.Middleware)
 		s.publish(t, message.NewMessage("", message.Payload("from elsewhere")))
 		s.publish(t, newOrder("e1"))
 
 		require.Equal(t, "poisoned messages", len(poisoned()), 1)
 		require.Equal(t, "poisoned payload", string(poisoned()[0].Payload), "from elsewhere")
-
-		reason := poisoned()[0].Metadata.Get(middleware.ReasonForPoisonedKey)
-		if !strings.Contains(reason, inbox.ErrNoEventID.Error()) {
-			t.Errorf("the reason does not say what is wrong: %s", reason)
-		}
+		require.Contains(t, poisoned()[0].Metadata.Get(middleware.ReasonForPoisonedKey), inbox.ErrNoEventID.Error())
 
 		w.requireRuns(t, 2)
 		s.db.RequireOnce(t, "e1")

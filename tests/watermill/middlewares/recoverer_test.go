@@ -28,12 +28,11 @@ func TestRecoverer(t *testing.T) {
 			t.Parallel()
 
 			var (
-				s      = newStation(t)
 				l      log
 				failed []error
 			)
 
-			ib := s.db.New(t, inbox.WithHooks(inbox.Hooks{Failed: func(_ context.Context, _ inbox.Event, err error) {
+			s := newStation(t, inbox.WithHooks(inbox.Hooks{Failed: func(_ context.Context, _ inbox.Event, err error) {
 				failed = append(failed, err)
 			}}))
 			w := s.work(func(run int, _ *message.Message) error {
@@ -44,7 +43,7 @@ func TestRecoverer(t *testing.T) {
 				return nil
 			})
 
-			s.start(t, w, append([]message.HandlerMiddleware{l.middleware}, order(middleware.Recoverer, ib)...)...)
+			s.start(t, w, append([]message.HandlerMiddleware{l.middleware}, order(middleware.Recoverer, s.ib)...)...)
 			s.publish(t, newOrder("e1"))
 
 			errs := l.deliveries()

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -48,14 +49,13 @@ func TestRequeuer(t *testing.T) {
 	t.Run("on a router without the inbox brings an event back as often as it fails", func(t *testing.T) {
 		t.Parallel()
 
-		s, other := newStation(t), newStation(t)
-		ib := s.db.New(t)
+		s, other := newStation(t), running.NewRouter(t)
 		w := s.failing(2)
-		poisonQueue := s.cycle(t, other.Router)
+		poisonQueue := s.cycle(t, other)
 
-		s.AddMiddleware(poisonQueue, ib.Middleware)
+		s.AddMiddleware(poisonQueue, s.ib.Middleware)
 		s.start(t, w)
-		other.run(t)
+		running.Run(t, other)
 
 		require.OK(t, s.pubsub.Publish(orders, newOrder("e1")))
 		require.Eventually(t, "the third run is committed", func() bool { return s.db.Effects(t)["e1"] > 0 })
@@ -68,11 +68,10 @@ func TestRequeuer(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.failing(2)
 		poisonQueue := s.cycle(t, s.Router)
 
-		s.start(t, w, poisonQueue, ib.Middleware)
+		s.start(t, w, poisonQueue, s.ib.Middleware)
 
 		require.OK(t, s.pubsub.Publish(orders, newOrder("e1")))
 		require.Eventually(t, "the third run is committed", func() bool { return s.db.Effects(t)["e1"] > 0 })
@@ -83,12 +82,11 @@ func TestRequeuer(t *testing.T) {
 	t.Run("behind a router's inbox is passed through", func(t *testing.T) {
 		t.Parallel()
 
-		s := newStation(t)
-		logger := watermill.NewCaptureLogger()
-		ib := s.db.New(t, inbox.WithLogger(logger))
+		logger := fixture.NewLog()
+		s := newStation(t, inbox.WithLogger(logger))
 		w := s.failing(3)
 
-		s.AddMiddleware(s.cycle(t, s.Router), ib.Middleware)
+		s.AddMiddleware(s.cycle(t, s.Router), s.ib.Middleware)
 		s.start(t, w)
 
 		require.OK(t, s.pubsub.Publish(orders, newOrder("e1")))
@@ -96,14 +94,14 @@ func TestRequeuer(t *testing.T) {
 		w.requireRuns(t, 4)
 		s.db.RequireOnce(t, "e1")
 		s.requireRecorded(t, 1)
-		require.Equal(t, "warnings", len(logger.Captured()[watermill.ErrorLogLevel]), 0)
+		logger.RequireWarnings(t)
 	})
 
 	t.Run("passes each delayed copy of an event", func(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		s.AddMiddleware(s.db.New(t).Middleware)
+		s.AddMiddleware(s.ib.Middleware)
 
 		_, err := requeuer.NewRequeuer(requeuer.Config{
 			Subscriber: s.pubsub, SubscribeTopic: "later", Publisher: s.pubsub, Router: s.Router,
@@ -129,7 +127,7 @@ func TestRequeuer(t *testing.T) {
 		s := newStation(t)
 		calls := 0
 
-		s.AddMiddleware(s.db.New(t).Middleware)
+		s.AddMiddleware(s.ib.Middleware)
 		s.AddConsumerHandler("requeuer", orders, s.pubsub, func(*message.Message) error {
 			calls++
 

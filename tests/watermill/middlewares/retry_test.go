@@ -38,7 +38,6 @@ func TestRetry(t *testing.T) {
 
 			var (
 				s            = newStation(t)
-				ib           = s.db.New(t)
 				l            log
 				transactions []string
 				openInPauses []int
@@ -64,7 +63,7 @@ func TestRetry(t *testing.T) {
 			r := retry(3)
 			r.OnRetryHook = func(int, time.Duration) { openInPauses = append(openInPauses, s.openTransactions()) }
 
-			s.start(t, w, l.middleware, r.Middleware, ib.Middleware)
+			s.start(t, w, l.middleware, r.Middleware, s.ib.Middleware)
 			s.publish(t, newOrder("e1"))
 
 			slices.Sort(transactions)
@@ -81,7 +80,6 @@ func TestRetry(t *testing.T) {
 
 			var (
 				s        = newStation(t)
-				ib       = s.db.New(t)
 				outer    log
 				inner    log
 				attempts = 3
@@ -95,7 +93,7 @@ func TestRetry(t *testing.T) {
 				return nil
 			})
 
-			s.start(t, w, outer.middleware, ib.Middleware, retry(attempts-1).Middleware, inner.middleware)
+			s.start(t, w, outer.middleware, s.ib.Middleware, retry(attempts-1).Middleware, inner.middleware)
 			s.publish(t, newOrder("e1"))
 
 			var states []string
@@ -118,7 +116,6 @@ func TestDelayOnError(t *testing.T) {
 
 		var (
 			s     = newStation(t)
-			ib    = s.db.New(t)
 			l     log
 			d     = middleware.DelayOnError{InitialInterval: time.Minute, MaxInterval: time.Hour, Multiplier: 2}
 			w     = s.failing(1)
@@ -134,12 +131,12 @@ func TestDelayOnError(t *testing.T) {
 			}
 		}
 
-		s.start(t, w, l.middleware, d.Middleware, watch, ib.Middleware)
+		s.start(t, w, l.middleware, d.Middleware, watch, s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 		s.publish(t, newOrder("e1")) // a duplicate is not delayed
 
 		var delays []string
-		for _, msg := range l.messages {
+		for _, msg := range l.messages.All() {
 			delays = append(delays, msg.Metadata.Get(delay.DelayedForKey))
 		}
 

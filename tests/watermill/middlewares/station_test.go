@@ -1,8 +1,6 @@
 package middlewares_test
 
 import (
-	"slices"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -21,17 +19,20 @@ const (
 	poison   = "poison"
 )
 
-// station is a router with a database, and an in-memory Pub/Sub that redelivers nacked messages at once.
+// station is a router with a database, an inbox, and an in-memory Pub/Sub that redelivers nacked messages at once.
 type station struct {
 	*message.Router
 	db     *testdb.DB
+	ib     *inbox.Inbox
 	pubsub *gochannel.GoChannel
 }
 
-func newStation(t testing.TB) *station {
+func newStation(t testing.TB, opts ...inbox.Option) *station {
 	t.Helper()
 
-	return &station{running.NewRouter(t), testdb.OpenWithEffects(t, testdb.Default()), running.NewPubSub(t)}
+	db := testdb.OpenWithEffects(t, testdb.Default())
+
+	return &station{running.NewRouter(t), db, db.New(t, opts...), running.NewPubSub(t)}
 }
 
 // start runs the router with one handler, behind these middlewares. The first is the outermost.
@@ -86,36 +87,21 @@ func (s *station) openTransactions() int { return s.db.Stats().InUse }
 
 // log is a middleware that records the result of each delivery.
 type log struct {
-	mu       sync.Mutex
-	errs     []error
-	messages []*message.Message
+	errs     running.List[error]
+	messages running.List[*message.Message]
 }
 
 func (l *log) middleware(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		outputs, err := h(msg)
-
-		l.mu.Lock()
-		defer l.mu.Unlock()
-
-		l.errs = append(l.errs, err)
-		l.messages = append(l.messages, msg)
+		l.errs.Add(err)
+		l.messages.Add(msg)
 
 		return outputs, err
 	}
 }
 
-func (l *log) deliveries() []error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	return slices.Clone(l.errs)
-}
-
-// effect writes a row for the event, with the inbox's transaction.
-func effect(db *testdb.DB, msg *message.Message) error {
-	return exec(msg, db.InsertEffect(), msg.UUID)
-}
+func (l *log) deliveries() []error { return l.errs.All() }
 
 func exec(msg *message.Message, query string, args ...any) error {
 	tx, ok := inbox.TxFromContext(msg.Context())

@@ -40,13 +40,12 @@ func TestTimeout(t *testing.T) {
 
 		var (
 			s        = newStation(t)
-			ib       = s.db.New(t)
 			l        log
 			contexts []error
 			w        = s.work(sleepy(t, s, &contexts))
 		)
 
-		s.start(t, w, l.middleware, retry(1).Middleware, ib.Middleware, middleware.Timeout(short))
+		s.start(t, w, l.middleware, retry(1).Middleware, s.ib.Middleware, middleware.Timeout(short))
 		s.publish(t, newOrder("e1"))
 
 		require.Equal(t, "contexts of the attempts", contexts, []error{nil, nil})
@@ -58,14 +57,13 @@ func TestTimeout(t *testing.T) {
 		t.Parallel()
 
 		s := newStation(t)
-		ib := s.db.New(t)
 		w := s.work(func(_ int, msg *message.Message) error {
 			<-msg.Context().Done()
 
 			return nil
 		})
 
-		s.start(t, w, middleware.Timeout(short), ib.Middleware)
+		s.start(t, w, middleware.Timeout(short), s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		w.requireRuns(t, 1)
@@ -78,13 +76,12 @@ func TestTimeout(t *testing.T) {
 
 		var (
 			s   = newStation(t)
-			ib  = s.db.New(t)
 			all log
 			l   log
 			w   = s.work(sleepy(t, s, new([]error)))
 		)
 
-		s.start(t, w, l.middleware, retry(2).Middleware, all.middleware, middleware.Timeout(short), ib.Middleware)
+		s.start(t, w, l.middleware, retry(2).Middleware, all.middleware, middleware.Timeout(short), s.ib.Middleware)
 		s.publish(t, newOrder("e1"))
 
 		errs := all.deliveries() // two deliveries, the first of three attempts

@@ -43,7 +43,7 @@ func (s *station) failing(runs int) *worker {
 func (w *worker) handle(msg *message.Message) ([]*message.Message, error) {
 	run := int(w.runs.Add(1))
 
-	if err := effect(w.db, msg); err != nil {
+	if err := w.db.WriteEffectInTx(msg.Context(), msg.UUID); err != nil {
 		return nil, err
 	}
 
