@@ -87,7 +87,7 @@ func TestADelayedCopyIsANewEventForItsConsumer(t *testing.T) {
 				for n := range retries + 1 {
 					msg := message.NewMessage("e1", nil)
 					if n > 0 {
-						msg = s.broker.await(t, n)
+						msg = awaitPublished(t, s.broker, n)
 					}
 
 					for range 2 {
@@ -96,8 +96,8 @@ func TestADelayedCopyIsANewEventForItsConsumer(t *testing.T) {
 					}
 				}
 
-				require.Eventually(t, "the charge", func() bool { return s.db.Effects(t)["e1"] > 0 })
-				s.db.RequireOnce(t, "e1")
+				require.Eventually(t, "the charge", func() bool { return s.Effects(t)["e1"] > 0 })
+				s.RequireOnce(t, "e1")
 				require.Equal(t, "calls", calls.Load(), retries+1)
 				require.Equal(t, "mails", mails.Load(), 1)
 			})
@@ -125,10 +125,10 @@ func TestACopyWithoutANewDelayStaysADuplicate(t *testing.T) {
 
 	for i, msg := range []*message.Message{short, early, message.NewMessage("e1", nil), due} {
 		deliver(t, s.orders, msg)
-		require.Equal(t, "the replay's ack", deliver(t, s.orders, s.broker.await(t, i+1)), true)
+		require.Equal(t, "the replay's ack", deliver(t, s.orders, awaitPublished(t, s.broker, i+1)), true)
 	}
 
-	s.db.RequireOnce(t, "e1", "e2", "e3", "e4")
+	s.RequireOnce(t, "e1", "e2", "e3", "e4")
 }
 
 // The first attempt delays its own message and then fails, so Retry passes the changed message to the second attempt.
@@ -153,6 +153,6 @@ func TestAFailedRetryDoesNotChangeItsEvent(t *testing.T) {
 		require.Equal(t, "the ack", deliver(t, s.orders, message.NewMessage("e1", nil)), true)
 	}
 
-	s.db.RequireOnce(t, "e1")
-	require.Equal(t, "published messages", len(s.broker.messages()), 0)
+	s.RequireOnce(t, "e1")
+	require.Equal(t, "published messages", len(s.broker.Messages()), 0)
 }

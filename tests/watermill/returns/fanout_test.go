@@ -24,7 +24,7 @@ func TestAStoppedFanOutLosesNoEvent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s, poisoned, began := newService(t), new(recorder), make(chan struct{}, 1)
+			s, poisoned, began := newService(t), new(running.Sink), make(chan struct{}, 1)
 
 			fanOut, err := gochannel.NewFanOut(s.orders, watermill.NopLogger{})
 			require.OK(t, err)
@@ -42,9 +42,7 @@ func TestAStoppedFanOutLosesNoEvent(t *testing.T) {
 			}).AddMiddleware(inbox.FailuresOnly(queue), s.Inbox.Middleware)
 			stop := running.Run(t, s.router)
 
-			ended := make(chan error, 1)
-			go func() { ended <- fanOut.Run(t.Context()) }()
-
+			ended := running.Go(func() error { return fanOut.Run(t.Context()) })
 			require.Await(t, "the FanOut's start", fanOut.Running())
 			require.Equal(t, "the FanOut's ack", deliver(t, s.orders, message.NewMessage("e1", nil)), true)
 			require.Await(t, "the handler", began)
@@ -53,13 +51,13 @@ func TestAStoppedFanOutLosesNoEvent(t *testing.T) {
 			require.OK(t, require.Await(t, "the FanOut's end", ended))
 
 			if result == nil {
-				require.Eventually(t, "the record", func() bool { return s.db.Count(t, "inbox") == 1 })
+				require.Eventually(t, "the record", func() bool { return s.Count(t, "inbox") == 1 })
 
 				return
 			}
 
-			require.Equal(t, "the poison copy", poisoned.await(t, 1).UUID, "e1")
-			require.Equal(t, "records", s.db.Count(t, "inbox"), 0)
+			require.Equal(t, "the poison copy", awaitPublished(t, poisoned, 1).UUID, "e1")
+			require.Equal(t, "records", s.Count(t, "inbox"), 0)
 		})
 	}
 }

@@ -4,9 +4,6 @@ package returns_test
 
 import (
 	"errors"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,14 +19,15 @@ import (
 
 func TestMain(m *testing.M) { leaks.Verify(m) }
 
+var errNoTopic = errors.New("the topic is missing")
+
 // service is a router with the inbox's plugin. The test delivers each message itself.
 type service struct {
 	*fixture.Service
 
-	db     *testdb.DB
 	router *message.Router
 	orders running.Broker
-	broker *recorder
+	broker *running.Sink
 	events message.Publisher // of the inbox, in front of broker
 }
 
@@ -42,7 +40,7 @@ func newService(t *testing.T) *service {
 		d.Grace = 100 * time.Millisecond
 	})
 
-	s := &service{Service: fixture.New(t, db), db: db, router: running.NewRouter(t), orders: running.NewBroker(), broker: new(recorder)}
+	s := &service{Service: fixture.New(t, db), router: running.NewRouter(t), orders: running.NewBroker(), broker: new(running.Sink)}
 	s.router.AddPlugin(s.Inbox.Plugin)
 
 	var err error
@@ -60,66 +58,13 @@ func deliver(t *testing.T, to running.Broker, msg *message.Message) bool {
 	msg = msg.Copy()
 	to <- msg
 
-	isAcked := make(chan bool, 1)
-
-	go func() {
-		select {
-		case <-msg.Acked():
-			isAcked <- true
-		case <-msg.Nacked():
-			isAcked <- false
-		}
-	}()
-
-	return require.Await(t, "the answer", isAcked)
+	return running.AwaitAnswer(t, msg)
 }
 
-// recorder is a publisher that keeps its messages.
-type recorder struct {
-	mu     sync.Mutex
-	all    []*message.Message
-	isDown bool
-
-	failures atomic.Int32
-}
-
-func (r *recorder) Publish(_ string, messages ...*message.Message) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.isDown {
-		r.failures.Add(1)
-
-		return errors.New("the topic is missing")
-	}
-
-	for _, msg := range messages {
-		r.all = append(r.all, msg.Copy())
-	}
-
-	return nil
-}
-
-func (*recorder) Close() error { return nil }
-
-func (r *recorder) setDown(isDown bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.isDown = isDown
-}
-
-func (r *recorder) messages() []*message.Message {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	return slices.Clone(r.all)
-}
-
-// await returns the message with the number n, which counts from 1.
-func (r *recorder) await(t *testing.T, n int) *message.Message {
+// awaitPublished returns the message with the number n, which counts from 1.
+func awaitPublished(t *testing.T, topics *running.Sink, n int) *message.Message {
 	t.Helper()
-	require.Eventually(t, "a published message", func() bool { return len(r.messages()) >= n })
+	require.Eventually(t, "a published message", func() bool { return len(topics.Messages()) >= n })
 
-	return r.messages()[n-1]
+	return topics.Messages()[n-1]
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // A custom marshaler's reply looks exactly like this output, so a duplicate must get it again.
@@ -18,9 +19,9 @@ func TestAnOutputWithARequestsMetadataIsResent(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
-	s.broker.setDown(true)
+	s.broker.FailWith(errNoTopic)
 
-	queue, err := middleware.PoisonQueue(new(recorder), "poison")
+	queue, err := middleware.PoisonQueue(new(running.Sink), "poison")
 	require.OK(t, err)
 
 	s.router.AddConsumerHandler("billing", "orders", s.orders, func(msg *message.Message) error {
@@ -31,15 +32,7 @@ func TestAnOutputWithARequestsMetadataIsResent(t *testing.T) {
 	}).AddMiddleware(inbox.FailuresOnly(queue), s.Inbox.Middleware)
 	running.Run(t, s.router)
 
-	countWaiting := func() (n int) {
-		for _, err := range s.Inbox.Entries(t.Context(), inbox.Filter{Unpublished: true}) {
-			require.OK(t, err)
-
-			n++
-		}
-
-		return n
-	}
+	countWaiting := func() int { return len(testdb.Entries(t, s.Inbox, inbox.Filter{Unpublished: true})) }
 
 	request := message.NewMessage("e1", nil)
 	request.Metadata.Set(requestreply.OperationIDMetadataKey, "operation")
@@ -47,13 +40,13 @@ func TestAnOutputWithARequestsMetadataIsResent(t *testing.T) {
 	require.Equal(t, "the ack", deliver(t, s.orders, request), true)
 	require.Eventually(t, "the event is listed", func() bool { return countWaiting() == 1 })
 
-	s.broker.setDown(false)
-	require.Equal(t, "the resent metadata", s.broker.await(t, 1).Metadata, request.Metadata)
+	s.broker.FailWith(nil)
+	require.Equal(t, "the resent metadata", awaitPublished(t, s.broker, 1).Metadata, request.Metadata)
 	require.Eventually(t, "the end of the wait", func() bool { return countWaiting() == 0 })
-	require.Equal(t, "messages before the duplicate", len(s.broker.messages()), 1)
+	require.Equal(t, "messages before the duplicate", len(s.broker.Messages()), 1)
 
 	require.Equal(t, "the duplicate's ack", deliver(t, s.orders, request), true)
-	require.Equal(t, "the repeated metadata", s.broker.await(t, 2).Metadata, request.Metadata)
+	require.Equal(t, "the repeated metadata", awaitPublished(t, s.broker, 2).Metadata, request.Metadata)
 	require.Equal(t, "events whose outputs wait after the duplicate", countWaiting(), 0)
 }
 
@@ -61,7 +54,7 @@ func TestAReturnedReplySurvivesAFailedResend(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
-	s.broker.setDown(true)
+	s.broker.FailWith(errNoTopic)
 
 	s.router.AddHandler("billing", "orders", s.orders, "replies", s.events, func(*message.Message) ([]*message.Message, error) {
 		reply := message.NewMessage("reply", nil)
@@ -73,9 +66,9 @@ func TestAReturnedReplySurvivesAFailedResend(t *testing.T) {
 	running.Run(t, s.router)
 
 	require.Equal(t, "the ack", deliver(t, s.orders, message.NewMessage("e1", nil)), false)
-	require.Eventually(t, "two failed resends", func() bool { return s.broker.failures.Load() >= 3 })
+	require.Eventually(t, "two failed resends", func() bool { return s.broker.Calls() >= 3 })
 
-	s.broker.setDown(false)
-	require.Eventually(t, "the row's end", func() bool { return s.db.Count(t, "inbox_outputs") == 0 })
-	require.Equal(t, "replies", len(s.broker.messages()), 1)
+	s.broker.FailWith(nil)
+	require.Eventually(t, "the row's end", func() bool { return s.Count(t, "inbox_outputs") == 0 })
+	require.Equal(t, "replies", len(s.broker.Messages()), 1)
 }
