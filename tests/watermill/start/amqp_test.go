@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -21,10 +22,7 @@ func amqpPublisher(t *testing.T, publish func(*amqp.PublishConfig)) *amqp.Publis
 	config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 	publish(&config.Publish)
 
-	pub, err := amqp.NewPublisher(config, watermill.NopLogger{})
-	running.CloseLater(t, pub, err)
-
-	return pub
+	return clients.AMQPPublisher(t, config)
 }
 
 func TestTheConfirmationsOfWatermillAMQP(t *testing.T) {
@@ -112,9 +110,7 @@ func TestTheConfirmationsOfWatermillAMQP(t *testing.T) {
 		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 		config.Queue.Arguments = map[string]any{"x-max-length": 0, "x-overflow": "reject-publish", "x-expires": 60_000}
 
-		sub, err := amqp.NewSubscriber(config, watermill.NopLogger{})
-		running.CloseLater(t, sub, err)
-		require.OK(t, sub.SubscribeInitialize(topic))
+		require.OK(t, clients.AMQPSubscriber(t, config).SubscribeInitialize(topic))
 
 		events, err := newService(t).Inbox.Publisher("events", amqpPublisher(t, func(c *amqp.PublishConfig) { c.ConfirmDelivery = true }))
 		require.OK(t, err)

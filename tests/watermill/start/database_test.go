@@ -22,13 +22,7 @@ func TestAPendingMigrationOnASlowDatabaseStarts(t *testing.T) {
 		db.Exec(t, "DELETE FROM "+db.Table("inbox_migrations")+" WHERE version > 1")
 
 		// Only the second inspection reads this table.
-		migration, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		defer func() { require.OK(t, migration.Rollback()) }()
-
-		_, err = migration.Exec("LOCK TABLE " + db.Table("inbox_migrations"))
-		require.OK(t, err)
+		db.Hold(t, "LOCK TABLE "+db.Table("inbox_migrations"))
 		require.OK(t, ib.Plugin(running.NewRouter(t)))
 	})
 }

@@ -50,9 +50,7 @@ func (s *service) start(t *testing.T) error {
 	t.Helper()
 
 	ctx, cancel := context.WithCancel(context.Background())
-	stopped := make(chan error, 1)
-
-	go func() { stopped <- s.router.Run(ctx) }()
+	stopped := running.Go(func() error { return s.router.Run(ctx) })
 
 	select {
 	case err := <-stopped:

@@ -13,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -47,9 +48,7 @@ func TestTheConsumersOfThePackageJetStream(t *testing.T) {
 		return
 	}
 
-	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	conn, js := clients.NATS(t, servers.Addr(t, "nats"), watermillnats.Patiently...)
 
 	subscriber := func(consumer jetstream.ResourceInitializer) message.Subscriber {
 		sub, err := jetstream.NewSubscriber(jetstream.SubscriberConfig{Conn: conn, ResourceInitializer: consumer, Logger: watermill.NopLogger{}})
@@ -64,10 +63,7 @@ func TestTheConsumersOfThePackageJetStream(t *testing.T) {
 
 	topic := watermill.NewShortUUID()
 
-	js, err := conn.JetStream()
-	require.OK(t, err)
-
-	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
 	require.OK(t, err)
 
 	_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{Durable: "watermill__billing__" + topic, AckPolicy: natsgo.AckExplicitPolicy})

@@ -17,7 +17,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	natsgo "github.com/nats-io/nats.go"
-	"github.com/redis/go-redis/v9"
 
 	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
 	inboxkafka "github.com/watermill-inbox/inbox/brokers/kafka"
@@ -25,6 +24,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -195,10 +195,7 @@ func onRabbitMQ(change func(*amqp.Config)) connectFunc {
 		config := amqp.NewDurableQueueConfig(servers.Addr(t, "rabbitmq"))
 		change(&config)
 
-		sub, err := amqp.NewSubscriber(config, watermill.NopLogger{})
-		running.CloseLater(t, sub, err)
-
-		return sub
+		return clients.AMQPSubscriber(t, config)
 	}
 }
 
@@ -218,12 +215,7 @@ func onKafka(group string, initial int64) connectFunc {
 // onRedis needs no server either.
 func onRedis(group, oldestID string) connectFunc {
 	return func(t *testing.T) message.Subscriber {
-		client := redis.NewClient(&redis.Options{Addr: "unused"})
-
-		sub, err := redisstream.NewSubscriber(redisstream.SubscriberConfig{Client: client, ConsumerGroup: group, FanOutOldestId: oldestID}, nil)
-		running.CloseLater(t, sub, err)
-
-		return sub
+		return clients.RedisSubscriber(t, "unused", redisstream.SubscriberConfig{ConsumerGroup: group, FanOutOldestId: oldestID})
 	}
 }
 
@@ -236,9 +228,7 @@ func onJetStream(options ...natsgo.SubOpt) connectFunc {
 }
 
 func onExistingConsumer(t *testing.T) message.Subscriber {
-	conn, err := natsgo.Connect(servers.Addr(t, "nats"), watermillnats.Patiently...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	conn, _ := clients.NATS(t, servers.Addr(t, "nats"), watermillnats.Patiently...)
 
 	sub, err := jetstream.NewSubscriber(jetstream.SubscriberConfig{
 		Conn: conn, ResourceInitializer: jetstream.ExistingConsumer(nil, "billing"), Logger: watermill.NopLogger{},
