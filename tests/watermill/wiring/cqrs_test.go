@@ -69,7 +69,7 @@ func TestCQRS(t *testing.T) {
 		config := s.eventConfig()
 		config.AckOnUnknownEvent = true
 		config.OnHandle = func(p cqrs.EventProcessorOnHandleParams) error {
-			if err := s.write(p.Message.Context(), "audit "+p.EventName); err != nil {
+			if err := s.Write(p.Message.Context(), "audit "+p.EventName); err != nil {
 				return err
 			}
 
@@ -83,9 +83,9 @@ func TestCQRS(t *testing.T) {
 
 		s.sendTwice(t, "e1", order{"o1"})
 		s.sendTwice(t, "e2", refund{"o1"})
-		s.awaitOnce(t, "audit order", "charge o1")
-		require.Equal(t, "recorded events", s.count(t, "inbox"), 1)
-		s.requireQuiet(t)
+		s.AwaitOnce(t, "audit order", "charge o1")
+		require.Equal(t, "recorded events", s.Count(t, "inbox"), 1)
+		s.Log.RequireWarnings(t)
 	})
 
 	for name, cause := range map[string]string{"order": "invalid character", "refund": "unexpected event type refund"} {
@@ -117,17 +117,17 @@ func TestCQRS(t *testing.T) {
 		})
 		require.OK(t, err)
 		require.OK(t, p.AddHandlersGroup("billing",
-			cqrs.NewGroupEventHandler(func(ctx context.Context, o *order) error { return s.write(ctx, "reserve "+o.ID) }),
-			cqrs.NewGroupEventHandler(func(ctx context.Context, r *refund) error { return s.write(ctx, "refund "+r.ID) }),
+			cqrs.NewGroupEventHandler(func(ctx context.Context, o *order) error { return s.Write(ctx, "reserve "+o.ID) }),
+			cqrs.NewGroupEventHandler(func(ctx context.Context, r *refund) error { return s.Write(ctx, "refund "+r.ID) }),
 			cqrs.NewGroupEventHandler(s.charging(2))))
 		s.router.AddMiddleware(retry)
 		running.Run(t, s.router)
 
 		s.sendTwice(t, "e1", order{"o1"})
 		s.sendTwice(t, "e2", refund{"o1"})
-		s.awaitOnce(t, "reserve o1", "charge o1", "refund o1")
+		s.AwaitOnce(t, "reserve o1", "charge o1", "refund o1")
 		require.Equal(t, "duplicates", duplicates, 2)
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	t.Run("AckCommandHandlingErrors rolls a failed command back and does not retry it", func(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
@@ -46,7 +45,7 @@ func TestAddHandlerIsSafeInEveryMiddlewareOrder(t *testing.T) {
 			ids = append(ids, id)
 
 			s.calls.Store(0)
-			s.router, s.pubsub = message.NewDefaultRouter(nil), newPubSub(t)
+			s.router, s.pubsub = message.NewDefaultRouter(nil), running.NewPubSub(t)
 			s.router.AddMiddleware(order[:2]...)
 
 			handler, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, s.failing(2))
@@ -60,9 +59,9 @@ func TestAddHandlerIsSafeInEveryMiddlewareOrder(t *testing.T) {
 			require.Equal(t, "calls for "+id, s.calls.Load(), 3)
 		}
 
-		s.awaitOnce(t, ids...)
+		s.AwaitOnce(t, ids...)
 
-		for _, warning := range s.Log.Captured()[watermill.ErrorLogLevel] {
+		for _, warning := range s.Log.Errors() {
 			require.Equal[any](t, "the warning", warning.Fields["warning"], "poison-queue-in-front")
 		}
 	})
@@ -82,9 +81,8 @@ func TestAddHandler(t *testing.T) {
 		require.Equal(t, "key", letter.Key, inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}))
 		s.RequireOnce(t)
 
-		_, err := s.Inbox.Requeue(t.Context(), letter.Key)
-		require.OK(t, err)
-		s.awaitOnce(t, "e1")
+		s.requeue(t, letter)
+		s.AwaitOnce(t, "e1")
 	})
 
 	t.Run("keeps a message with a placeholder id as a dead letter", func(t *testing.T) {
@@ -111,15 +109,10 @@ func TestAddHandler(t *testing.T) {
 		s.deliver(t, "e1", "e1", "e2", "null")
 		fixed.Store(true)
 		s.deliver(t, "e2")
-
-		for _, letter := range testdb.Dead(t, s.Inbox) {
-			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
-			require.OK(t, err)
-		}
-
-		s.awaitOnce(t, "e1", "e2", "null")
+		s.requeue(t, testdb.Dead(t, s.Inbox)...)
+		s.AwaitOnce(t, "e1", "e2", "null")
 		s.deliver(t, "e1")
-		s.awaitOnce(t, "e1", "e2", "null")
+		s.AwaitOnce(t, "e1", "e2", "null")
 	})
 
 	t.Run("keeps the order of a key across failures", func(t *testing.T) {
@@ -132,19 +125,16 @@ func TestAddHandler(t *testing.T) {
 			return s.failing(2)(msg)
 		}, inbox.WithOrderingKey(func(*message.Message) string { return "ann" }))
 		s.deliver(t, "e1", "e2")
-		s.awaitOnce(t, "e1", "e2")
+		s.AwaitOnce(t, "e1", "e2")
 		require.Equal(t, "calls", []string{<-calls, <-calls, <-calls, <-calls}, []string{"e1", "e1", "e1", "e2"})
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	t.Run("publishes outputs after a failure and not for a duplicate, also if the function has the middleware already", func(t *testing.T) {
 		t.Parallel()
 
-		s, out := newService(t), newPubSub(t)
-		published := running.Collect(t, out, "invoices")
-
-		flaky := &flakyPublisher{Publisher: out}
-		flaky.failures.Store(1)
+		s, flaky := newService(t), new(running.Recorder)
+		flaky.FailNext(1, errNoBroker)
 
 		_, err := s.Inbox.AddHandler(s.router, "billing", "orders", s.pubsub, "invoices", flaky,
 			s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
@@ -155,11 +145,11 @@ func TestAddHandler(t *testing.T) {
 
 		for range 2 {
 			s.deliver(t, "e1")
-			s.awaitOnce(t, "e1")
-			require.Equal(t, "outputs", running.UUIDs(published()), []string{"e1"})
+			s.AwaitOnce(t, "e1")
+			require.Equal(t, "outputs", flaky.UUIDs(), []string{"e1"})
 		}
 
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	t.Run("loses nothing if the handler acks early, and rolls back if it nacks", func(t *testing.T) {
@@ -176,9 +166,9 @@ func TestAddHandler(t *testing.T) {
 			return s.failing(1)(msg)
 		})
 		s.deliver(t, "e1")
-		s.awaitOnce(t, "e1")
+		s.AwaitOnce(t, "e1")
 		require.Equal(t, "calls", s.calls.Load(), 3)
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	t.Run("takes a Batch handler", func(t *testing.T) {
@@ -195,8 +185,8 @@ func TestAddHandler(t *testing.T) {
 
 			return nil
 		}), inbox.WithoutOrder())
-		s.awaitOnce(t, s.deliverTogether(t)...)
-		s.requireQuiet(t)
+		s.AwaitOnce(t, s.deliverTogether(t)...)
+		s.Log.RequireWarnings(t)
 	})
 
 	t.Run("names a bad argument", func(t *testing.T) {
@@ -221,7 +211,7 @@ func TestAddHandler(t *testing.T) {
 		}
 
 		s.deliver(t, "e1")
-		s.awaitOnce(t, "e1")
+		s.AwaitOnce(t, "e1")
 	})
 }
 
@@ -229,10 +219,7 @@ func TestAddHandler(t *testing.T) {
 func (s *service) deliverTogether(t *testing.T) (ids []string) {
 	t.Helper()
 
-	for i := range 40 {
-		ids = append(ids, fmt.Sprint("e", i))
-	}
-
+	ids = running.Numbered("e%d", 40)
 	s.deliver(t, ids...)
 	require.Eventually(t, "all effects", func() bool { return len(s.Effects(t)) == len(ids) })
 

@@ -24,6 +24,7 @@ func TestMain(m *testing.M) { leaks.Verify(m) }
 
 var (
 	errBusiness = errors.New("out of stock")
+	errNoBroker = errors.New("the broker is unavailable")
 	retry       = middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond}.Middleware
 	ignore      = middleware.NewIgnoreErrors([]error{errBusiness}).Middleware
 	quickly     = inbox.WithBackoff(time.Millisecond, time.Millisecond)
@@ -47,40 +48,26 @@ func newService(t *testing.T, opts ...inbox.Option) *service {
 func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
+	s := &service{router: message.NewDefaultRouter(nil), pubsub: running.NewPubSub(t)}
 	s.Service = fixture.New(t, db, append(opts, fixture.StoringFirst)...)
 	t.Cleanup(func() { require.OK(t, s.Inbox.DB().Close()) }) // a test may have replaced the inbox
 
 	return s
 }
 
-func newPubSub(t *testing.T) *gochannel.GoChannel {
-	t.Helper()
-
-	return running.NewPubSub(t)
-}
-
 func newPoisonQueue(t *testing.T) (_ message.HandlerMiddleware, poisoned func() []*message.Message) {
 	t.Helper()
 
-	pubsub := newPubSub(t)
+	pubsub := running.NewPubSub(t)
 	queue, err := middleware.PoisonQueue(pubsub, "poison")
 	require.OK(t, err)
 
 	return queue, running.Collect(t, pubsub, "poison")
 }
 
-func (s *service) insert() string {
-	return s.InsertEffect()
-}
-
-func (s *service) write(ctx context.Context, effect string) error {
-	return s.WriteEffect(ctx, s.Inbox.DB(), effect)
-}
-
 // writeAndFail writes an effect, and then fails if this is among the service's first calls.
 func (s *service) writeAndFail(ctx context.Context, effect string, failures int32) error {
-	if err := s.write(ctx, effect); err != nil {
+	if err := s.Write(ctx, effect); err != nil {
 		return err
 	}
 
@@ -112,18 +99,24 @@ func (s *service) startManually(t *testing.T, h message.NoPublishHandlerFunc, mi
 	running.Run(t, s.router)
 }
 
+// startStoring runs h as a plain handler behind middlewares, on a subscriber of the inbox.
+func (s *service) startStoring(t *testing.T, h message.NoPublishHandlerFunc, opts []inbox.SubscriberOption, middlewares ...message.HandlerMiddleware) {
+	t.Helper()
+
+	sub, err := s.Inbox.Subscriber("billing", s.pubsub, opts...)
+	require.OK(t, err)
+
+	s.router.AddMiddleware(middlewares...)
+	s.router.AddConsumerHandler("billing", "orders", sub, h)
+	running.Run(t, s.router)
+}
+
 func (s *service) deliver(t *testing.T, ids ...string) {
 	t.Helper()
 
 	for _, id := range ids {
 		running.Publish(t, s.pubsub, "orders", message.NewMessage(id, nil))
 	}
-}
-
-// awaitOnce waits until no message is stored, and requires each effect once.
-func (s *service) awaitOnce(t *testing.T, effects ...string) {
-	t.Helper()
-	s.AwaitOnce(t, effects...)
 }
 
 func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
@@ -135,18 +128,11 @@ func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
 	return letter
 }
 
-func (s *service) count(t *testing.T, table string) int {
+func (s *service) requeue(t *testing.T, letters ...inbox.Entry) {
 	t.Helper()
 
-	return s.Count(t, table)
-}
-
-func (s *service) requireQuiet(t *testing.T) {
-	t.Helper()
-	s.Log.RequireWarnings(t)
-}
-
-func (s *service) requireOneWarning(t *testing.T, words ...string) {
-	t.Helper()
-	s.Log.RequireOneWarning(t, words...)
+	for _, letter := range letters {
+		_, err := s.Inbox.Requeue(t.Context(), letter.Key)
+		require.OK(t, err)
+	}
 }

@@ -30,7 +30,7 @@ func (s *service) audit(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		msg.SetContext(context.WithValue(msg.Context(), tenantKey{}, "ann"))
 
-		if err := s.write(msg.Context(), "audit"); err != nil {
+		if err := s.Write(msg.Context(), "audit"); err != nil {
 			return nil, err
 		}
 
@@ -53,7 +53,7 @@ func TestRetryInsideTheMiddleware(t *testing.T) {
 		s.deliver(t, "e1", "e1", "e2")
 		s.RequireOnce(t, "e1", "e2")
 		require.Equal(t, "AfterCommit calls", committed.Load(), 2)
-		s.requireOneWarning(t, "retry-inside")
+		s.Log.RequireOneWarning(t, "retry-inside")
 	})
 
 	testdb.ForEachDialect(t, "undoes only its own part of a nested chain", func(t *testing.T, db *testdb.DB) {
@@ -68,7 +68,7 @@ func TestRetryInsideTheMiddleware(t *testing.T) {
 		s.startManually(t, func(msg *message.Message) error {
 			err := s.failing(0)(msg)
 			if s.calls.Load() == 1 {
-				_, err = s.Inbox.DB().ExecContext(msg.Context(), s.insert(), nil)
+				_, err = s.Inbox.DB().ExecContext(msg.Context(), s.InsertEffect(), nil)
 			}
 
 			return err
@@ -86,7 +86,7 @@ func TestRetryInsideTheMiddleware(t *testing.T) {
 		s := newService(t, inbox.WithBatching(16))
 		s.pubsub = gochannel.NewGoChannel(gochannel.Config{}, nil)
 		s.startManually(t, func(msg *message.Message) error {
-			err := s.write(msg.Context(), msg.UUID)
+			err := s.Write(msg.Context(), msg.UUID)
 			if _, before := failed.LoadOrStore(msg.UUID, true); !before {
 				return errBusiness
 			}
@@ -96,15 +96,6 @@ func TestRetryInsideTheMiddleware(t *testing.T) {
 		s.RequireOnce(t, s.deliverTogether(t)...)
 	})
 }
-
-// joiningPublisher publishes in the transaction of the message's context, as an SQL publisher on ib.DB() does.
-type joiningPublisher struct{ *service }
-
-func (p joiningPublisher) Publish(topic string, msgs ...*message.Message) error {
-	return p.write(msgs[0].Context(), topic)
-}
-
-func (joiningPublisher) Close() error { return nil }
 
 func TestPoisonQueueInsideTheMiddleware(t *testing.T) {
 	t.Parallel()
@@ -121,14 +112,17 @@ func TestPoisonQueueInsideTheMiddleware(t *testing.T) {
 		}
 
 		s.RequireOnce(t, "e1")
-		s.requireOneWarning(t, "poison-queue-inside")
+		s.Log.RequireOneWarning(t, "poison-queue-inside")
 	})
 
 	t.Run("does not lose the message by publishing it in the transaction that is rolled back", func(t *testing.T) {
 		t.Parallel()
 
 		s := newService(t)
-		poison, err := middleware.PoisonQueue(joiningPublisher{s}, "poison")
+
+		// This publishes in the transaction of the message's context, as an SQL publisher on ib.DB() does.
+		joining := func(topic string, msgs ...*message.Message) error { return s.Write(msgs[0].Context(), topic) }
+		poison, err := middleware.PoisonQueue(running.PublisherFunc(joining), "poison")
 		require.OK(t, err)
 		s.startManually(t, s.failing(1), s.Inbox.Middleware, retry, poison)
 		s.deliver(t, "e1")
@@ -168,7 +162,7 @@ func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 			s.startManually(t, s.failing(0), append(append(c.outside, s.Inbox.Middleware), c.inside...)...)
 			s.deliver(t, "e1", "e2")
 			require.OK(t, s.router.Close())
-			s.requireOneWarning(t, c.fix)
+			s.Log.RequireOneWarning(t, c.fix)
 		})
 	}
 
@@ -178,12 +172,12 @@ func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 
 			s := newService(t)
 			s.start(t, func(msg *message.Message) error {
-				_, err := s.ExecContext(msg.Context(), s.insert(), msg.UUID)
+				_, err := s.ExecContext(msg.Context(), s.InsertEffect(), msg.UUID)
 
 				return err
 			})
 			s.deliver(t, "e1", "e2")
-			s.requireOneWarning(t, "ib.DB()")
+			s.Log.RequireOneWarning(t, "ib.DB()")
 		})
 
 		t.Run("a write with WithoutTx gets none", func(t *testing.T) {
@@ -191,12 +185,12 @@ func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 
 			s := newService(t)
 			s.start(t, func(msg *message.Message) error {
-				_, err := s.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
+				_, err := s.ExecContext(inbox.WithoutTx(msg.Context()), s.InsertEffect(), msg.UUID)
 
 				return err
 			})
 			s.deliver(t, "e1")
-			s.requireQuiet(t)
+			s.Log.RequireWarnings(t)
 		})
 	}
 
@@ -208,18 +202,14 @@ func TestMistakesGetOneWarningThatNamesTheFix(t *testing.T) {
 		s.startManually(t, s.failing(4), middleware.Recoverer, ignore, poison, retry, s.Inbox.Middleware, timeout, middleware.CorrelationID)
 		s.deliver(t, "e1", "e1", "e1")
 		s.RequireOnce(t, "e1")
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 }
 
 //nolint:paralleltest // replaces the process's default logger
 func TestDefaultLoggerIsQuietUntilSomethingIsWrong(t *testing.T) {
 	s := newService(t)
-
-	var err error
-
-	s.Inbox, err = inbox.New(s.DB.DB, s.Engine.Dialect, inbox.WithTable(s.DB.Inbox()))
-	require.OK(t, err)
+	s.Inbox = s.NewUnmigrated(t) // without a logger
 
 	var output running.Output
 
@@ -230,7 +220,7 @@ func TestDefaultLoggerIsQuietUntilSomethingIsWrong(t *testing.T) {
 
 	s.start(t, s.failing(2))
 	s.deliver(t, "e1", "e1", "e2", "e2")
-	s.awaitOnce(t, "e1", "e2")
+	s.AwaitOnce(t, "e1", "e2")
 	require.Eventually(t, "the first duplicate's line", func() bool { return strings.Contains(output.End(), "skipped-duplicates") })
 	require.Equal(t, "lines", strings.Count(output.End(), "\n"), 1)
 

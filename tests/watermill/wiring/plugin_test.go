@@ -79,12 +79,6 @@ func (s plugged) processStates(t *testing.T) (states []string) {
 
 var errNoQueue = errors.New("the queue does not exist")
 
-type withoutQueue struct{ running.Broker }
-
-func (withoutQueue) Subscribe(context.Context, string) (<-chan *message.Message, error) {
-	return nil, errNoQueue
-}
-
 // closeSignal is a publisher that only tells when it is closed.
 type closeSignal chan struct{}
 
@@ -150,7 +144,7 @@ func TestPlugin(t *testing.T) {
 		fixture.StartUpkeep(t, s.Inbox)
 
 		router, orders, began := s.newRouter(t), running.NewBroker(), make(chan struct{})
-		invoices := new(fixture.Invoicing)
+		invoices := new(running.Recorder)
 
 		router.AddHandler("billing", "orders", orders, "invoices", invoices, func(*message.Message) ([]*message.Message, error) {
 			close(began)
@@ -164,7 +158,7 @@ func TestPlugin(t *testing.T) {
 		require.Await(t, "the handler", began)
 		stop()
 
-		require.Equal(t, "messages", invoices.Sent(), []string{"invoice"})
+		require.Equal(t, "messages", invoices.UUIDs(), []string{"invoice"})
 		require.Equal(t, "saved outputs", s.Count(t, "inbox_outputs"), 0)
 	})
 
@@ -174,7 +168,8 @@ func TestPlugin(t *testing.T) {
 		router.AddPlugin(func(*message.Router) error { return errNoQueue })
 		require.ErrorIs(t, router.Run(t.Context()), errNoQueue)
 
-		orders := &struct{ message.Subscriber }{withoutQueue{}}
+		withoutQueue := func(context.Context, string) (<-chan *message.Message, error) { return nil, errNoQueue }
+		orders := &struct{ message.Subscriber }{running.SubscriberFunc(withoutQueue)}
 		router = s.newRouter(t, "billing", "mailer", "audit")
 		router.AddConsumerHandler("broken", "orders", orders, doNothing)
 		require.ErrorIs(t, router.Run(t.Context()), errNoQueue)
@@ -190,7 +185,7 @@ func TestPlugin(t *testing.T) {
 		db.SetDuration(t, "Resign", time.Millisecond)
 
 		s, orders, closed := plugged{fixture.New(t, db)}, running.NewBroker(), make(closeSignal)
-		events, err := s.Inbox.Publisher("events", new(fixture.Invoicing))
+		events, err := s.Inbox.Publisher("events", new(running.Recorder))
 		require.OK(t, err)
 
 		router, began := s.newRouter(t), make(chan struct{})

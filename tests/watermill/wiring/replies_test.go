@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
@@ -19,23 +18,10 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-type flakyPublisher struct {
-	message.Publisher
-	failures atomic.Int32
-}
-
-func (p *flakyPublisher) Publish(topic string, msgs ...*message.Message) error {
-	if p.failures.Add(-1) >= 0 {
-		return errors.New("the broker is unavailable")
-	}
-
-	return p.Publisher.Publish(topic, msgs...)
-}
-
 type requestSetup struct {
 	isFinal                   func(error) bool
 	ackErrors, plainPublisher bool
-	publishFailures           int32
+	publishFailures           int
 }
 
 // serveRequests runs a handler whose result is the number of its calls. ask sends the same command each time.
@@ -45,8 +31,8 @@ func (s *service) serveRequests(t *testing.T, setup requestSetup, h func(context
 	pubsub := gochannel.NewGoChannel(gochannel.Config{}, nil)
 	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
 
-	flaky := &flakyPublisher{Publisher: pubsub}
-	flaky.failures.Store(setup.publishFailures)
+	flaky := &running.Recorder{Before: pubsub.Publish}
+	flaky.FailNext(setup.publishFailures, errNoBroker)
 
 	replies := &cqrsinbox.Replies{Publisher: flaky, IsFinal: setup.isFinal}
 	config := requestreply.PubSubBackendConfig{
@@ -113,11 +99,11 @@ func TestReplies(t *testing.T) {
 			reply := ask()
 			require.OK(t, reply.Error)
 			require.Equal(t, "the call that replied", reply.HandlerResult, 3)
-			s.awaitOnce(t, "charge o1")
+			s.AwaitOnce(t, "charge o1")
 			fixture.RequireReplyStays(t, s.DB, s.Inbox)
 		}
 
-		s.requireQuiet(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	for name, setup := range map[string]requestSetup{
@@ -132,7 +118,7 @@ func TestReplies(t *testing.T) {
 
 			for range 2 {
 				require.ErrorNames(t, ask().Error, errBusiness.Error())
-				s.awaitOnce(t)
+				s.AwaitOnce(t)
 				fixture.RequireReplyStays(t, s.DB, s.Inbox)
 			}
 		})
@@ -143,7 +129,7 @@ func TestReplies(t *testing.T) {
 
 		s := newService(t, inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { return nil, errors.New("unexpected call") }))
 		require.OK(t, s.serveRequests(t, requestSetup{}, s.charging(0))().Error)
-		s.awaitOnce(t, "charge o1")
+		s.AwaitOnce(t, "charge o1")
 	})
 
 	t.Run("a backend that replies before the commit is reported", func(t *testing.T) {
@@ -151,7 +137,7 @@ func TestReplies(t *testing.T) {
 
 		s := newService(t)
 		require.OK(t, s.serveRequests(t, requestSetup{plainPublisher: true}, s.charging(0))().Error)
-		s.requireOneWarning(t, "early-reply")
+		s.Log.RequireOneWarning(t, "early-reply")
 	})
 }
 
@@ -162,7 +148,7 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s, out := newService(t), newPubSub(t)
+			s, out := newService(t), running.NewPubSub(t)
 			replies, notices := running.Collect(t, out, "replies"), running.Collect(t, out, "notices")
 
 			publisher, err := s.Inbox.Publisher("events", out)
@@ -196,7 +182,7 @@ func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
 
 			require.Equal(t, "replies", running.UUIDs(replies()), []string{"reply", "reply"})
 			require.Equal(t, "notices", running.UUIDs(notices()), []string{"notice"})
-			s.requireQuiet(t)
+			s.Log.RequireWarnings(t)
 		})
 	}
 }

@@ -13,27 +13,14 @@ import (
 	"time"
 	"weak"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-// before returns a middleware that calls fn ahead of the handler.
-func before(fn func(msg *message.Message) error) message.HandlerMiddleware {
-	return func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			if err := fn(msg); err != nil {
-				return nil, err
-			}
-
-			return h(msg)
-		}
-	}
-}
 
 var sameKey = inbox.WithOrderingKey(func(*message.Message) string { return "ann" })
 
@@ -50,7 +37,7 @@ func forEachMode(t *testing.T, fn func(t *testing.T, opts ...inbox.SubscriberOpt
 }
 
 func (s *service) auditInTx(msg *message.Message) error {
-	return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.write(msg.Context(), "audit") })
+	return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.Write(msg.Context(), "audit") })
 }
 
 func TestInTxInFrontOfAddHandlerIsRefused(t *testing.T) {
@@ -58,7 +45,7 @@ func TestInTxInFrontOfAddHandlerIsRefused(t *testing.T) {
 
 	forEachMode(t, func(t *testing.T, opts ...inbox.SubscriberOption) {
 		s := newService(t)
-		s.router.AddMiddleware(before(s.auditInTx))
+		s.router.AddMiddleware(running.Before(s.auditInTx))
 		s.start(t, s.failing(0), append(opts, inbox.WithMaxAttempts(1))...)
 		s.deliver(t, "e1")
 		s.awaitDeadLetter(t, "InTx was called outside the handler")
@@ -78,31 +65,21 @@ func TestInTxInFrontOfTheMiddlewareLosesNoEvent(t *testing.T) {
 			var fixed atomic.Bool
 
 			s := newService(t)
-			sub, err := s.Inbox.Subscriber("billing", s.pubsub, append(opts, inbox.WithMaxAttempts(1))...)
-			require.OK(t, err)
-
-			s.router.AddMiddleware(inbox.RecordErrors, before(func(msg *message.Message) error {
+			s.startStoring(t, s.failing(0), append(opts, inbox.WithMaxAttempts(1)), inbox.RecordErrors, running.Before(func(msg *message.Message) error {
 				if fixed.Load() {
 					return nil
 				}
 
 				return s.auditInTx(msg)
 			}), s.Inbox.Middleware)
-			s.router.AddConsumerHandler("billing", "orders", sub, s.failing(0))
-			running.Run(t, s.router)
 
 			s.deliver(t, "e1")
 			s.awaitDeadLetter(t, "before its handler ran")
 			s.deliver(t, "e2")
-			require.Eventually(t, "the second dead letter", func() bool { return len(testdb.Dead(t, s.Inbox)) == 2 })
+			testdb.AwaitDead(t, s.Inbox, 2)
 			fixed.Store(true)
-
-			for _, letter := range testdb.Dead(t, s.Inbox) {
-				_, err := s.Inbox.Requeue(t.Context(), letter.Key)
-				require.OK(t, err)
-			}
-
-			s.awaitOnce(t, "audit", "e1", "e2")
+			s.requeue(t, testdb.Dead(t, s.Inbox)...)
+			s.AwaitOnce(t, "audit", "e1", "e2")
 		})
 	}
 }
@@ -111,10 +88,7 @@ func TestInTxAfterAFailedHandlerDoesNotCompleteTheEvent(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t)
-	sub, err := s.Inbox.Subscriber("billing", s.pubsub, quickly)
-	require.OK(t, err)
-
-	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+	s.startStoring(t, s.failing(1), []inbox.SubscriberOption{quickly}, func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {
 			outputs, err := h(msg)
 			if err != nil {
@@ -124,10 +98,8 @@ func TestInTxAfterAFailedHandlerDoesNotCompleteTheEvent(t *testing.T) {
 			return outputs, err
 		}
 	}, s.Inbox.Middleware)
-	s.router.AddConsumerHandler("billing", "orders", sub, s.failing(1))
-	running.Run(t, s.router)
 	s.deliver(t, "e1")
-	s.awaitOnce(t, "e1")
+	s.AwaitOnce(t, "e1")
 }
 
 type sessionKey struct{}
@@ -148,11 +120,11 @@ func TestContextTakenInFrontOfAddHandlerJoinsTheTransaction(t *testing.T) {
 
 	forEachMode(t, func(t *testing.T, opts ...inbox.SubscriberOption) {
 		s := newService(t)
-		s.router.AddMiddleware(before(bindSession))
+		s.router.AddMiddleware(running.Before(bindSession))
 		s.start(t, func(msg *message.Message) error { return s.writeAndFail(sessionOf(msg), msg.UUID, 1) }, opts...)
 		s.deliver(t, "e1")
-		s.awaitOnce(t, "e1")
-		s.requireQuiet(t)
+		s.AwaitOnce(t, "e1")
+		s.Log.RequireWarnings(t)
 	})
 }
 
@@ -176,15 +148,15 @@ func TestIdentityChangedInFrontOfAddHandlerGetsAWarning(t *testing.T) {
 
 			forEachMode(t, func(t *testing.T, opts ...inbox.SubscriberOption) {
 				s := newService(t, c.opts...)
-				s.router.AddMiddleware(before(func(msg *message.Message) error {
+				s.router.AddMiddleware(running.Before(func(msg *message.Message) error {
 					c.change(msg)
 
 					return nil
 				}))
 				s.start(t, s.failing(0), opts...)
 				s.deliver(t, "e1", "e2")
-				s.awaitOnce(t, "e1", "e2")
-				s.requireOneWarning(t, "WithEventID", "WithSource")
+				s.AwaitOnce(t, "e1", "e2")
+				s.Log.RequireOneWarning(t, "WithEventID", "WithSource")
 				require.Equal(t, "records under the original id", len(testdb.Entries(t, s.Inbox, inbox.Filter{EventID: "e1"})), 1)
 			})
 		})
@@ -199,7 +171,7 @@ func TestHandlerInsideTwoInboxes(t *testing.T) {
 		t.Helper()
 
 		s, tenant = newService(t), newService(t)
-		s.router.AddMiddleware(inbox.Pick(func(*message.Message) (*inbox.Inbox, error) { return tenant.Inbox, nil }), before(bindSession))
+		s.router.AddMiddleware(inbox.Pick(func(*message.Message) (*inbox.Inbox, error) { return tenant.Inbox, nil }), running.Before(bindSession))
 
 		return s, tenant
 	}
@@ -211,7 +183,7 @@ func TestHandlerInsideTwoInboxes(t *testing.T) {
 			t.Parallel()
 
 			s, tenant := newServices(t)
-			s.start(t, func(msg *message.Message) error { return tenant.write(contextOf(msg), msg.UUID) }, inbox.WithMaxAttempts(1))
+			s.start(t, func(msg *message.Message) error { return tenant.Write(contextOf(msg), msg.UUID) }, inbox.WithMaxAttempts(1))
 			s.deliver(t, "e1")
 			s.awaitDeadLetter(t, "transaction of another inbox")
 			tenant.RequireOnce(t)
@@ -222,7 +194,7 @@ func TestHandlerInsideTwoInboxes(t *testing.T) {
 		t.Parallel()
 
 		s, tenant := newServices(t)
-		publisher, err := tenant.Inbox.Publisher("events", newPubSub(t))
+		publisher, err := tenant.Inbox.Publisher("events", running.NewPubSub(t))
 		require.OK(t, err)
 
 		s.start(t, func(msg *message.Message) error {
@@ -244,9 +216,8 @@ func TestHandlerInsideTwoInboxes(t *testing.T) {
 		letter := s.awaitDeadLetter(t, errBusiness.Error())
 		s.deliver(t, "e1")
 
-		_, err := s.Inbox.Requeue(t.Context(), letter.Key)
-		require.OK(t, err)
-		s.awaitOnce(t, "e1")
+		s.requeue(t, letter)
+		s.AwaitOnce(t, "e1")
 	})
 }
 
@@ -264,10 +235,7 @@ func TestRequeuedMessageGoesBeforeASuccessorThatWasRunning(t *testing.T) {
 				calls             = make(chan string, 100)
 			)
 
-			sub, err := s.Inbox.Subscriber("billing", s.pubsub, sameKey, quickly)
-			require.OK(t, err)
-
-			s.router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
+			s.startStoring(t, func(msg *message.Message) error {
 				calls <- msg.UUID
 
 				switch s.calls.Add(1) {
@@ -281,15 +249,14 @@ func TestRequeuedMessageGoesBeforeASuccessorThatWasRunning(t *testing.T) {
 				default:
 					return nil
 				}
-			})
-			running.Run(t, s.router)
+			}, []inbox.SubscriberOption{sameKey, quickly})
 			s.deliver(t, "placed", "paid")
 			require.Await(t, "the successor", started)
 
-			_, err = s.Inbox.Requeue(t.Context(), s.awaitDeadLetter(t, errBusiness.Error()).Key)
+			_, err := s.Inbox.Requeue(t.Context(), s.awaitDeadLetter(t, errBusiness.Error()).Key)
 			close(requeued)
 			require.OK(t, err)
-			s.awaitOnce(t)
+			s.AwaitOnce(t)
 			require.Equal(t, "calls", []string{<-calls, <-calls, <-calls, <-calls}, []string{"placed", "paid", "placed", "paid"})
 		})
 	}
@@ -322,8 +289,8 @@ func TestStoppedHandlerFreesItsNameAndItsSubscriber(t *testing.T) {
 	require.OK(t, err)
 	require.OK(t, s.router.RunHandlers(t.Context()))
 	s.deliver(t, "e1")
-	s.awaitOnce(t, "e1")
-	s.requireQuiet(t)
+	s.AwaitOnce(t, "e1")
+	s.Log.RequireWarnings(t)
 
 	require.Eventually(t, "the stopped subscriber is collected", func() bool {
 		runtime.GC()
@@ -335,17 +302,17 @@ func TestStoppedHandlerFreesItsNameAndItsSubscriber(t *testing.T) {
 func TestHandlerWhoseContextHasEndedGetsNoWarning(t *testing.T) {
 	t.Parallel()
 
-	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	s := newService(t, fixture.Consumer("billing"))
 	ctx, shutDown := context.WithCancel(t.Context())
 
 	_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		shutDown()
 		<-msg.Context().Done()
 
-		return nil, s.write(msg.Context(), msg.UUID)
+		return nil, s.Write(msg.Context(), msg.UUID)
 	})(message.NewMessageWithContext(ctx, "e1", nil))
 	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, "warnings", s.Log.Captured()[watermill.ErrorLogLevel], nil)
+	require.Equal(t, "warnings", s.Log.Errors(), nil)
 }
 
 func TestBatchInsideAFailedInTxWritesNothing(t *testing.T) {
@@ -360,7 +327,7 @@ func TestBatchInsideAFailedInTxWritesNothing(t *testing.T) {
 		ids     []string
 	)
 
-	undone := inbox.Batch(func(ctx context.Context, _ *sql.Tx, _ []*message.Message) error { return s.write(ctx, "undone") })
+	undone := inbox.Batch(func(ctx context.Context, _ *sql.Tx, _ []*message.Message) error { return s.Write(ctx, "undone") })
 
 	s.router.AddMiddleware(s.Inbox.Middleware)
 	s.router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
@@ -376,7 +343,7 @@ func TestBatchInsideAFailedInTxWritesNothing(t *testing.T) {
 			return err
 		}
 
-		return s.write(msg.Context(), msg.UUID)
+		return s.Write(msg.Context(), msg.UUID)
 	})
 	running.Run(t, s.router)
 

@@ -11,7 +11,6 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -46,13 +45,7 @@ func (s *strayService) copyMessage(h message.HandlerFunc) message.HandlerFunc {
 
 func (s *strayService) startStoringFirst(t *testing.T, h message.NoPublishHandlerFunc, middlewares ...message.HandlerMiddleware) {
 	t.Helper()
-
-	sub, err := s.Inbox.Subscriber("billing", s.pubsub, inbox.WithMaxAttempts(2), quickly)
-	require.OK(t, err)
-
-	s.router.AddMiddleware(middlewares...)
-	s.router.AddConsumerHandler("billing", "orders", sub, h)
-	running.Run(t, s.router)
+	s.startStoring(t, h, []inbox.SubscriberOption{inbox.WithMaxAttempts(2), quickly}, middlewares...)
 }
 
 func (s *strayService) addDecorator() {
@@ -100,9 +93,8 @@ func TestStoredMessageWithoutItsContextIsRefused(t *testing.T) {
 			require.Equal(t, "warnings", len(s.Log.Warnings("replaced-context", "msg.Context()")), 1)
 			s.fixed.Store(true)
 
-			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
-			require.OK(t, err)
-			s.awaitOnce(t, "e1")
+			s.requeue(t, letter)
+			s.AwaitOnce(t, "e1")
 		})
 	}
 }
@@ -119,6 +111,6 @@ func TestDuplicateFromTheBrokerDoesNotDisturbAStoredMessage(t *testing.T) {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.failing(0)(msg) })
 	})
 	s.deliver(t, "e1")
-	s.awaitOnce(t, "e1")
-	s.requireQuiet(t)
+	s.AwaitOnce(t, "e1")
+	s.Log.RequireWarnings(t)
 }

@@ -50,9 +50,9 @@ func TestValuesThatAHandlerSetsReachTheCodeInFrontOfIt(t *testing.T) {
 			})
 			start(t, s)
 			s.deliver(t, "e1")
-			s.awaitOnce(t, "e1")
+			s.AwaitOnce(t, "e1")
 			require.Equal(t, "after a failure and a success", []view{<-views, <-views}, []view{{status: 422}, {status: 423}})
-			s.requireQuiet(t)
+			s.Log.RequireWarnings(t)
 		})
 	}
 }
