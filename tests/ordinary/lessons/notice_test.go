@@ -54,9 +54,7 @@ func TestTheDefaultLoggerShowsARepeatOnce(t *testing.T) {
 		require.Equal(t, "repeated calls", len(arrivals), len(ids))
 		require.Equal(t, "lines in "+output.End(), strings.Count(output.End(), "\n"), 1)
 
-		for _, part := range []string{"level=INFO", "remote calls", "idempotency key", "inbox.Once", "consumer=billing", causes[engine.Dialect]} {
-			require.Equal(t, output.End()+" has "+part, strings.Contains(output.End(), part), true)
-		}
+		require.Contains(t, output.End(), "level=INFO", "remote calls", "idempotency key", "inbox.Once", "consumer=billing", causes[engine.Dialect])
 	}
 }
 

@@ -43,16 +43,13 @@ func TestAFurtherReplicaCallsItsHandlerAsOftenAsPlainWatermill(t *testing.T) {
 				var calls atomic.Int32
 
 				replica, ids := start(t, db, c.opts...), running.Numbered("e%d", 8)
-				handle := replica.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-					calls.Add(1)
-
-					return nil, learner(msg.Context(), db, replica.Inbox.DB(), msg.UUID)
-				})
 
 				require.OK(t, running.Concurrently(len(ids), func(i int) error {
-					_, err := handle(message.NewMessage(ids[i], nil))
+					return replica.Handle(ids[i], func(ctx context.Context) error {
+						calls.Add(1)
 
-					return err
+						return learner(ctx, db, replica.Inbox.DB(), ids[i])
+					})
 				}))
 				require.Equal(t, "calls", int(calls.Load()), len(ids))
 				require.Equal(t, "effects", db.Count(t, "effects"), 1+len(ids))
@@ -101,13 +98,7 @@ func TestALessonThatCannotBeSavedCostsOneRepeat(t *testing.T) {
 		teach(t, db)
 		db.Exec(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = 'damaged' WHERE duty LIKE 'lesson %'")
 
-		locking, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		defer locking.Rollback() //nolint:errcheck // only after a failure
-
-		_, err = locking.Exec("UPDATE " + db.Table("inbox_upkeep") + " SET last_error = '' WHERE duty LIKE 'lesson %'")
-		require.OK(t, err)
+		locking := db.Hold(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = '' WHERE duty LIKE 'lesson %'")
 
 		s := start(t, db)
 		require.Equal(t, "calls", []int{s.calls(t, learner), s.calls(t, learner)}, []int{2, 1})
@@ -125,14 +116,7 @@ func TestALessonThatCannotBeReadLeavesTheHandlerItsTime(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Postgres, "behind a Timeout", func(t *testing.T, db *testdb.DB) {
 		s := start(t, db)
-
-		locking, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		defer func() { require.OK(t, locking.Rollback()) }()
-
-		_, err = locking.Exec("LOCK TABLE " + db.Table("inbox_upkeep"))
-		require.OK(t, err)
+		db.Hold(t, "LOCK TABLE "+db.Table("inbox_upkeep"))
 
 		ctx, cancel := context.WithTimeout(t.Context(), 1900*time.Millisecond)
 		defer cancel()

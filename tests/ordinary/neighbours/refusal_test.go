@@ -5,8 +5,6 @@ import (
 	"errors"
 	"runtime"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
@@ -21,26 +19,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// invoices is a broker that refuses the topic "invoices" until it is open.
-type invoices struct {
-	isOpen atomic.Bool
-	sizes  sync.Map // of the accepted payloads, by UUID
-}
-
-func (b *invoices) Publish(topic string, messages ...*message.Message) error {
-	switch {
-	case topic != "invoices":
-	case b.isOpen.Load():
-		b.sizes.Store(messages[0].UUID, len(messages[0].Payload))
-	default:
-		return errors.New("the topic is not authorized")
-	}
-
-	return nil
-}
-
-func (*invoices) Close() error { return nil }
-
 // marker is a context value that lives as long as the inbox keeps an output.
 type marker struct{ id string }
 
@@ -54,12 +32,12 @@ func TestRefusedMessagesLeaveTheMemoryAndGoOutLater(t *testing.T) {
 		db.SetDuration(t, "Resend", 300*time.Millisecond)
 
 		ib := fixture.New(t, db).Inbox
-		broker, orders := new(invoices), running.NewBroker()
+		broker, orders := new(running.Sink), running.NewBroker()
+		broker.FailWith(errors.New("the topic is not authorized"))
 
-		publisher, err := ib.Publisher("events", broker)
-		require.OK(t, err)
+		publisher := fixture.NewPublisher(t, ib, "events", broker)
 
-		poisonQueue, err := middleware.PoisonQueue(broker, "poison")
+		poisonQueue, err := middleware.PoisonQueue(new(running.Recorder), "poison")
 		require.OK(t, err)
 
 		var markers []weak.Pointer[marker]
@@ -90,13 +68,17 @@ func TestRefusedMessagesLeaveTheMemoryAndGoOutLater(t *testing.T) {
 			require.ErrorNames(t, errors.New(row.LastError), "not authorized")
 		}
 
-		broker.isOpen.Store(true)
+		broker.FailWith(nil)
 		fixture.StartUpkeep(t, ib)
 		require.Eventually(t, "nothing waits", func() bool { return fixture.CountWaiting(t, db) == 0 })
 
+		sizes := make(map[string]int)
+		for _, invoice := range broker.On("invoices") {
+			sizes[invoice.UUID] = len(invoice.Payload)
+		}
+
 		for _, id := range ids {
-			got, _ := broker.sizes.Load("for " + id)
-			require.Equal(t, "the size of the invoice for "+id, got, size)
+			require.Equal(t, "the size of the invoice for "+id, sizes["for "+id], size)
 		}
 	})
 }

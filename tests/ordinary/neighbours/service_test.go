@@ -65,8 +65,7 @@ func (c setup) start(t testing.TB, db *testdb.DB, callTime time.Duration) *servi
 
 	for range c.web {
 		conn, err := db.Conn(t.Context())
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, conn.Close()) })
+		running.CloseLater(t, conn, err)
 	}
 
 	insert := func(msg *message.Message) error { return db.WriteEffectInTx(msg.Context(), msg.UUID) }

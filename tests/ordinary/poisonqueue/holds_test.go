@@ -34,6 +34,17 @@ func (s *scripted) Publish(topic string, messages ...*message.Message) error {
 	return s.Publisher.Publish(topic, messages...)
 }
 
+// failingCall returns an answer that fails only the call with this number.
+func failingCall(number int64, err error) func(n int64) error {
+	return func(n int64) error {
+		if n == number {
+			return err
+		}
+
+		return nil
+	}
+}
+
 // withTenant changes the event's id in each call, and adds a tenant only to the outputs of a success.
 func withTenant(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
@@ -64,8 +75,7 @@ func startAuditor(t *testing.T, db *testdb.DB, answer func(n int64) error) audit
 	s, topics, router := fixture.New(t, db), running.NewPubSub(t), running.NewRouter(t)
 	a := auditor{db, running.NewBroker(), running.Collect(t, topics, "receipts"), running.Collect(t, topics, "poison")}
 
-	events, err := s.Inbox.Publisher("events", &scripted{Publisher: topics, answer: answer})
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, s.Inbox, "events", &scripted{Publisher: topics, answer: answer})
 
 	poisonQueue, err := middleware.PoisonQueue(topics, "poison")
 	require.OK(t, err)

@@ -4,8 +4,6 @@ package poisonqueue_test
 
 import (
 	"errors"
-	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -50,13 +48,12 @@ type shop struct {
 func newShop(t *testing.T, db *testdb.DB) *shop {
 	t.Helper()
 
-	s := &shop{Service: fixture.New(t, db), router: running.NewRouter(t), orders: running.NewBroker(), broker: new(broker)}
+	s := &shop{Service: fixture.New(t, db), router: running.NewRouter(t), orders: running.NewBroker(), broker: newBroker()}
 
 	poisonQueue, err := middleware.PoisonQueue(s.broker, "poison")
 	require.OK(t, err)
 
-	s.events, err = s.Inbox.Publisher("events", s.broker)
-	require.OK(t, err)
+	s.events = fixture.NewPublisher(t, s.Inbox, "events", s.broker)
 
 	retry := middleware.Retry{MaxRetries: 3}
 	timeout := middleware.Timeout(require.Patience)
@@ -84,53 +81,32 @@ func (s *shop) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox
 
 // broker keeps the messages of the topic "poison", and refuses all others as too large.
 type broker struct {
+	running.Recorder
+
 	stall chan struct{} // if set, Publish waits until it is closed
-
-	mu       sync.Mutex
-	down     bool
-	poisoned []*message.Message
 }
 
-func (b *broker) Publish(topic string, messages ...*message.Message) error {
-	if b.stall != nil {
-		<-b.stall
+func newBroker() *broker {
+	b := new(broker)
+	b.Before = func(topic string, _ ...*message.Message) error {
+		if b.stall != nil {
+			<-b.stall
+		}
+
+		if topic != "poison" {
+			return errors.New("message too large")
+		}
+
+		return nil
 	}
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	switch {
-	case b.down:
-		return errors.New("the broker is down")
-	case topic != "poison":
-		return errors.New("message too large")
-	}
-
-	b.poisoned = append(b.poisoned, messages...)
-
-	return nil
-}
-
-func (*broker) Close() error { return nil }
-
-func (b *broker) setDown(down bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	b.down = down
-}
-
-func (b *broker) messages() []*message.Message {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	return slices.Clone(b.poisoned)
+	return b
 }
 
 // await returns the poisoned messages once there are at least count.
 func (b *broker) await(t *testing.T, count int) []*message.Message {
 	t.Helper()
-	require.Eventually(t, "the poison topic has its messages", func() bool { return len(b.messages()) >= count })
+	require.Eventually(t, "the poison topic has its messages", func() bool { return len(b.Messages()) >= count })
 
-	return b.messages()
+	return b.Messages()
 }

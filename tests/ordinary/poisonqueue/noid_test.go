@@ -42,7 +42,7 @@ func TestTheLineForAMessageWithoutAnIDSaysHowToGetPastIt(t *testing.T) {
 	require.Equal(t, line.Msg+": names the risk", strings.Contains(line.Msg, "block its queue"), true)
 	require.Equal(t, fix+": names the remedy", strings.Contains(fix, "PoisonQueue before ib.Middleware"), true)
 
-	poison := new(broker)
+	poison := newBroker()
 
 	poisonQueue, err := middleware.PoisonQueue(poison, "poison")
 	require.OK(t, err)
@@ -51,6 +51,6 @@ func TestTheLineForAMessageWithoutAnIDSaysHowToGetPastIt(t *testing.T) {
 	orders.Deliver(t, newOrder(""))
 	orders.Deliver(t, newOrder("e1"))
 
-	require.Equal(t, "poisoned", running.UUIDs(poison.messages()), []string{""})
+	require.Equal(t, "poisoned", poison.UUIDs(), []string{""})
 	db.RequireOnce(t, "e1")
 }

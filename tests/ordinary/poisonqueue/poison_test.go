@@ -16,6 +16,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -29,7 +30,7 @@ var oneKey = inbox.WithOrderingKey(func(*message.Message) string { return "custo
 func poisonOnPlainWatermill(t *testing.T, uuid string) *message.Message {
 	t.Helper()
 
-	topic := new(broker)
+	topic := newBroker()
 	poisonQueue, err := middleware.PoisonQueue(topic, "poison")
 	require.OK(t, err)
 
@@ -110,11 +111,7 @@ func TestEachKindOfFailureIsPublished(t *testing.T) {
 		}},
 		"a timeout": {
 			reason: "deadline exceeded", options: []inbox.SubscriberOption{inbox.WithHandlerTimeout(100 * time.Millisecond)},
-			handle: func(msg *message.Message) error {
-				<-msg.Context().Done()
-
-				return msg.Context().Err()
-			},
+			handle: hang,
 		},
 		"no id":            {reason: "no event id", spoil: func(msg *message.Message) { msg.UUID = "" }},
 		"an invalid delay": {reason: "soon", spoil: badDelay},
@@ -140,7 +137,7 @@ func TestEachKindOfFailureIsPublished(t *testing.T) {
 
 			require.ErrorNames(t, errors.New(got.Metadata[middleware.ReasonForPoisonedKey]), c.reason)
 			require.Equal(t, "length of the UUID", len(got.UUID), 36)
-			require.Equal(t, "copies", len(s.broker.messages()), 1)
+			require.Equal(t, "copies", len(s.broker.Messages()), 1)
 			require.Equal(t, "effects", len(db.Effects(t)), 0)
 		})
 	}
@@ -161,7 +158,7 @@ func TestAHandledEventIsNotPublishedAsFailed(t *testing.T) {
 		testdb.AwaitDead(t, s.Inbox, 2)
 		stop()
 
-		require.Equal(t, "copies", len(s.broker.messages()), 0)
+		require.Equal(t, "copies", len(s.broker.Messages()), 0)
 		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 }
@@ -173,7 +170,7 @@ func TestACopyInAnOutageOfTheBroker(t *testing.T) {
 		db.SetDuration(t, "Resend", 300*time.Millisecond)
 
 		s := newShop(t, db)
-		s.broker.setDown(true)
+		s.broker.FailWith(fixture.ErrBrokerDown)
 		s.start(t, decline)
 
 		unpublished := func() []inbox.Entry { return testdb.Entries(t, s.Inbox, inbox.Filter{Unpublished: true}) }
@@ -196,7 +193,7 @@ func TestACopyInAnOutageOfTheBroker(t *testing.T) {
 		s.orders.Deliver(t, request)
 		require.Eventually(t, "the second copy is listed", func() bool { return len(unpublished()) == 1 })
 
-		s.broker.setDown(false)
+		s.broker.FailWith(nil)
 		require.Equal(t, "the published copy", s.broker.await(t, 1)[0].UUID, "request")
 		require.Eventually(t, "no message is left", func() bool { return db.Count(t, "inbox_outputs") == 0 })
 	})

@@ -60,6 +60,6 @@ func TestAQueuedCopy(t *testing.T) {
 		s := newShop(t, db)
 		s.shutDown(t, s.queueCopies(t))
 
-		require.Equal(t, "the copies", len(s.broker.messages()), 3)
+		require.Equal(t, "the copies", len(s.broker.Messages()), 3)
 	})
 }

@@ -56,14 +56,7 @@ func TestAMessageThatIsSplitInPlaceLosesNoPartToAPublishersError(t *testing.T) {
 				s, topics, router, orders := fixture.New(t, db), running.NewPubSub(t), running.NewRouter(t), running.NewBroker()
 				receipts := running.Collect(t, topics, "receipts")
 
-				events, err := s.Inbox.Publisher("events", &scripted{Publisher: topics, answer: func(n int64) error {
-					if n == failing+1 {
-						return errNoLeader
-					}
-
-					return nil
-				}})
-				require.OK(t, err)
+				events := fixture.NewPublisher(t, s.Inbox, "events", &scripted{Publisher: topics, answer: failingCall(failing+1, errNoLeader)})
 
 				poisonQueue, err := middleware.PoisonQueue(topics, "poison")
 				require.OK(t, err)
@@ -100,14 +93,8 @@ func TestAMessageThatIsSplitIntoNewMessagesLosesNoPartToARefusal(t *testing.T) {
 	db, parts := testdb.OpenWithEffects(t, testdb.Default()), []string{"a", "b"}
 	s, router, orders := fixture.New(t, db), running.NewRouter(t), running.NewBroker()
 
-	events, err := s.Inbox.Publisher("events", &scripted{Publisher: running.NewPubSub(t), answer: func(n int64) error {
-		if n == 1 {
-			return errors.New("message too large")
-		}
-
-		return nil
-	}})
-	require.OK(t, err)
+	audit := &scripted{Publisher: running.NewPubSub(t), answer: failingCall(1, errors.New("message too large"))}
+	events := fixture.NewPublisher(t, s.Inbox, "events", audit)
 
 	split := func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) {

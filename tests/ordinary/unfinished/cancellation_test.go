@@ -92,17 +92,13 @@ func TestAHandlerThatReturnsNilAfterACancellation(t *testing.T) {
 		},
 	} {
 		for _, at := range []moment{duringCall, atDeadline} {
-			t.Run(name+"/"+string(at), func(t *testing.T) {
-				t.Parallel()
+			runInBubble(t, name+"/"+string(at), func(t *testing.T) {
+				s := newService(t, openDatabase(t), readme)
+				s.handler, s.first, s.timeout = c.handler, c.first, cmp.Or(c.timeout, timeout)
 
-				synctest.Test(t, func(t *testing.T) {
-					s := newService(t, openDatabase(t), readme)
-					s.handler, s.first, s.timeout = c.handler, c.first, cmp.Or(c.timeout, timeout)
-
-					got := s.run(slices.Repeat([]moment{at}, c.cancellations)...)
-					got.seen = nil
-					require.Equal(t, "the outcome", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", c.want))
-				})
+				got := s.run(slices.Repeat([]moment{at}, c.cancellations)...)
+				got.seen = nil
+				require.Equal(t, "the outcome", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", c.want))
 			})
 		}
 	}
@@ -187,27 +183,23 @@ func TestACancelledBacklogThatWaitsForThePool(t *testing.T) {
 		"shares one grace period if it comes again": {inbox.FailuresOnly(none), 1},
 		"is otherwise handled":                      {none, backlog},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, name, func(t *testing.T) {
+			s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"))
+			h := c.front(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				<-time.After(2 * time.Second)
 
-			synctest.Test(t, func(t *testing.T) {
-				s := fixture.New(t, openDatabase(t), fixture.Consumer("billing"))
-				h := c.front(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-					<-time.After(2 * time.Second)
+				return nil, s.Write(msg.Context(), msg.UUID)
+			}))
 
-					return nil, s.Write(msg.Context(), msg.UUID)
-				}))
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Millisecond, cancel)
 
-				ctx, cancel := context.WithCancel(t.Context())
-				time.AfterFunc(time.Millisecond, cancel)
+			_ = running.Concurrently(backlog, func(i int) error {
+				_, err := h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
 
-				_ = running.Concurrently(backlog, func(i int) error {
-					_, err := h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
-
-					return err
-				})
-				require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
+				return err
 			})
+			require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
 		})
 	}
 }

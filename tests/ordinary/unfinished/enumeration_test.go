@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -140,24 +139,20 @@ func TestWorkThatPlainWatermillCompletesIsCompletedOnce(t *testing.T) {
 	t.Parallel()
 
 	for n, m := range modes {
-		t.Run(m.name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, m.name, func(t *testing.T) {
+			db := openDatabase(t)
 
-			synctest.Test(t, func(t *testing.T) {
-				db := openDatabase(t)
-
-				for i, r := range allRows() {
-					// A sample has the rows that can lose an event in silence, and some of the others.
-					isCritical := r.result == returnsNil && (r.action == reads || (r.action == nacks && r.manner == quick))
-					if !running.All() && !isCritical && (i+n)%23 != 0 {
-						continue
-					}
-
-					if difference := r.compare(t, db, m); difference != "" {
-						t.Errorf("%q: %s", r, difference)
-					}
+			for i, r := range allRows() {
+				// A sample has the rows that can lose an event in silence, and some of the others.
+				isCritical := r.result == returnsNil && (r.action == reads || (r.action == nacks && r.manner == quick))
+				if !running.All() && !isCritical && (i+n)%23 != 0 {
+					continue
 				}
-			})
+
+				if difference := r.compare(t, db, m); difference != "" {
+					t.Errorf("%q: %s", r, difference)
+				}
+			}
 		})
 	}
 }

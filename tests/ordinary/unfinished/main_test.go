@@ -4,8 +4,18 @@ package unfinished_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 )
 
 func TestMain(m *testing.M) { leaks.Verify(m) }
+
+// runInBubble runs a parallel subtest on the fake clock of package synctest.
+func runInBubble(t *testing.T, name string, test func(t *testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		synctest.Test(t, test)
+	})
+}

@@ -45,48 +45,44 @@ func TestMessagesThatAreCancelledAtThePoolsGate(t *testing.T) {
 		// The last message arrives after 19.8 s, and may begin until 22.85 s.
 		"five times the pool's capacity": {interval: 200 * time.Millisecond, work: time.Second, handled: 23},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, name, func(t *testing.T) {
+			s, protect := newGatedService(t)
 
-			synctest.Test(t, func(t *testing.T) {
-				s, protect := newGatedService(t)
+			var (
+				calls      atomic.Int32
+				deliveries sync.WaitGroup
+			)
 
-				var (
-					calls      atomic.Int32
-					deliveries sync.WaitGroup
-				)
+			h := protect(func(msg *message.Message) ([]*message.Message, error) {
+				calls.Add(1)
 
-				h := protect(func(msg *message.Message) ([]*message.Message, error) {
-					calls.Add(1)
+				select {
+				case <-time.After(c.work):
+					return nil, s.Write(msg.Context(), msg.UUID)
+				case <-msg.Context().Done():
+					return nil, msg.Context().Err()
+				}
+			})
 
-					select {
-					case <-time.After(c.work):
-						return nil, s.Write(msg.Context(), msg.UUID)
-					case <-msg.Context().Done():
-						return nil, msg.Context().Err()
+			for i := range messages {
+				deliveries.Go(func() {
+					<-time.After(time.Duration(i) * c.interval)
+
+					ctx, cancel := context.WithCancel(t.Context())
+					time.AfterFunc(patience, cancel)
+
+					began := time.Now()
+					_, _ = h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
+
+					if late := time.Since(began) - patience; late > 2*grace {
+						t.Errorf("message %d ended %s after its cancellation", i, late)
 					}
 				})
+			}
 
-				for i := range messages {
-					deliveries.Go(func() {
-						<-time.After(time.Duration(i) * c.interval)
-
-						ctx, cancel := context.WithCancel(t.Context())
-						time.AfterFunc(patience, cancel)
-
-						began := time.Now()
-						_, _ = h(message.NewMessageWithContext(ctx, fmt.Sprint(i), nil))
-
-						if late := time.Since(began) - patience; late > 2*grace {
-							t.Errorf("message %d ended %s after its cancellation", i, late)
-						}
-					})
-				}
-
-				deliveries.Wait()
-				require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
-				require.Equal(t, "stopped handlers", int(calls.Load())-c.handled, 0)
-			})
+			deliveries.Wait()
+			require.Equal(t, "handled events", len(s.Effects(t)), c.handled)
+			require.Equal(t, "stopped handlers", int(calls.Load())-c.handled, 0)
 		})
 	}
 }

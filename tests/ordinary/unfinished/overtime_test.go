@@ -71,22 +71,18 @@ func TestTheEndOfARunningHandlersContext(t *testing.T) {
 		"a shutdown under AddHandler":        {addHandler, atShutdown, nil, grace},
 		"WithHandlerTimeout":                 {addHandler, duringCall, handlerTimeout, time.Minute},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, name, func(t *testing.T) {
+			var waited time.Duration
 
-			synctest.Test(t, func(t *testing.T) {
-				var waited time.Duration
+			s := newPatientService(t, c.mode)
+			s.handler = logsAHungCall(&waited)
 
-				s := newPatientService(t, c.mode)
-				s.handler = logsAHungCall(&waited)
+			if c.arrange != nil {
+				c.arrange(s)
+			}
 
-				if c.arrange != nil {
-					c.arrange(s)
-				}
-
-				s.run(c.at)
-				require.Equal(t, "the time until the end", waited, c.want)
-			})
+			s.run(c.at)
+			require.Equal(t, "the time until the end", waited, c.want)
 		})
 	}
 }
@@ -95,20 +91,16 @@ func TestAShutdownEndsTheOvertimeAfterAGracePeriod(t *testing.T) {
 	t.Parallel()
 
 	for _, m := range []mode{withPlugin, addHandler} {
-		t.Run(m.name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, m.name, func(t *testing.T) {
+			var waited time.Duration
 
-			synctest.Test(t, func(t *testing.T) {
-				var waited time.Duration
+			s := newPatientService(t, m)
+			s.handler, s.pause = logsAHungCall(&waited), time.Minute
 
-				s := newPatientService(t, m)
-				s.handler, s.pause = logsAHungCall(&waited), time.Minute
-
-				s.start()
-				s.deliver(duringCall)
-				s.stop()
-				require.Equal(t, "the time until the end", waited, cancelAfter+s.pause+3*time.Second)
-			})
+			s.start()
+			s.deliver(duringCall)
+			s.stop()
+			require.Equal(t, "the time until the end", waited, cancelAfter+s.pause+3*time.Second)
 		})
 	}
 }
@@ -131,17 +123,13 @@ func TestALateNilIsRolledBackOnlyIfTheMessageComesAgain(t *testing.T) {
 		{addHandler, atShutdown, committed},
 		{withPlugin, duringCall, committed},
 	} {
-		t.Run(c.mode.name+"/"+string(c.at), func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, c.mode.name+"/"+string(c.at), func(t *testing.T) {
+			s := newPatientService(t, c.mode)
+			s.handler = logsAHungCall(new(time.Duration))
 
-			synctest.Test(t, func(t *testing.T) {
-				s := newPatientService(t, c.mode)
-				s.handler = logsAHungCall(new(time.Duration))
-
-				got := s.run(c.at)
-				got.seen = nil
-				require.Equal(t, "the outcome", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", c.want))
-			})
+			got := s.run(c.at)
+			got.seen = nil
+			require.Equal(t, "the outcome", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", c.want))
 		})
 	}
 }
@@ -178,16 +166,12 @@ func TestAHandlerThatOutlastsAMiddlewaresLimitAndTheAckDeadlineCommits(t *testin
 		"a Timeout after the deadline":  middleware.Timeout(2 * cancelAfter),
 		"a cancellation":                cancelling,
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, name, func(t *testing.T) {
+			s := newPatientService(t, addHandler)
+			s.handler, s.first = finishesLate(10*time.Second), []message.HandlerMiddleware{limit}
 
-			synctest.Test(t, func(t *testing.T) {
-				s := newPatientService(t, addHandler)
-				s.handler, s.first = finishesLate(10*time.Second), []message.HandlerMiddleware{limit}
-
-				got := s.run(duringCall)
-				require.Equal(t, "calls and commits", []int{got.calls, got.finished}, []int{1, 1})
-			})
+			got := s.run(duringCall)
+			require.Equal(t, "calls and commits", []int{got.calls, got.finished}, []int{1, 1})
 		})
 	}
 }

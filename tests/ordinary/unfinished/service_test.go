@@ -92,11 +92,12 @@ type service struct {
 	options []inbox.Option
 	storing []inbox.SubscriberOption // of AddHandler
 
-	log    fixture.Log
-	repo   *sql.DB
-	broker running.Broker
-	stop   func()
-	opened chan struct{} // ends the handler that makes the others wait for a batch
+	log     fixture.Log
+	repo    *sql.DB
+	broker  running.Broker
+	outputs running.Recorder // also gets the poison copies
+	stop    func()
+	opened  chan struct{} // ends the handler that makes the others wait for a batch
 
 	mu       sync.Mutex
 	onReturn func()
@@ -136,17 +137,6 @@ func (s *service) note(change func(o *outcome)) {
 
 	change(&s.outcome)
 }
-
-// Publish counts the poison copies.
-func (s *service) Publish(topic string, _ ...*message.Message) error {
-	if topic == "poison" {
-		s.note(func(o *outcome) { o.poisoned++ })
-	}
-
-	return nil
-}
-
-func (*service) Close() error { return nil }
 
 func (s *service) start() {
 	opts := append([]inbox.Option{inbox.WithLogger(s.log)}, s.options...)
@@ -207,7 +197,7 @@ func (e ending) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 }
 
 func (s *service) middlewares(ib *inbox.Inbox) []message.HandlerMiddleware {
-	poisonQueue, err := middleware.PoisonQueue(s, "poison")
+	poisonQueue, err := middleware.PoisonQueue(&s.outputs, "poison")
 	require.OK(s.t, err)
 
 	chain := []message.HandlerMiddleware{s.observe, middleware.Recoverer}
@@ -239,7 +229,7 @@ func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) 
 	case s.isCQRS:
 		return s.registerProcessor(ib, router, backoff)
 	case s.addHandler:
-		_, err = ib.AddHandler(router, "billing", "orders", sub, "invoices", s, s.handle, append(s.storing, backoff)...)
+		_, err = ib.AddHandler(router, "billing", "orders", sub, "invoices", &s.outputs, s.handle, append(s.storing, backoff)...)
 
 		return err
 	case s.stores:
@@ -251,7 +241,7 @@ func (s *service) register(ib *inbox.Inbox, router *message.Router) (err error) 
 		publishTopic = ""
 	}
 
-	router.AddHandler("billing", "orders", sub, publishTopic, s, s.handle)
+	router.AddHandler("billing", "orders", sub, publishTopic, &s.outputs, s.handle)
 
 	return err
 }
@@ -367,6 +357,7 @@ func (s *service) run(moments ...moment) outcome {
 	effects := s.db.Effects(s.t)
 	s.outcome.begun = effects["begun"]
 	s.outcome.finished = effects["finished"]
+	s.outcome.poisoned = len(s.outputs.On("poison"))
 
 	return s.outcome
 }
