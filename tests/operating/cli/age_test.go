@@ -1,14 +1,11 @@
 package cli_test
 
 import (
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -18,7 +15,7 @@ func TestARequeuedOldLetter(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "ages from its requeue, and is not delayed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 		db.Exec(t, "UPDATE "+db.Table("inbox")+" SET received_at = '2020-01-01 00:00:00'")
 		s.run(t, done, "requeue", "e1")
 		s.run(t, done, "status", "--fail-if-stale", "10m")
@@ -27,16 +24,10 @@ func TestARequeuedOldLetter(t *testing.T) {
 		require.Equal(t, "state", letter.State, inbox.StateReceived)
 		require.Equal(t, "is due", time.Until(letter.NextAttemptAt) <= 0, true)
 
-		pages, err := console.New(s.ib)
-		require.OK(t, err)
-
-		page := httptest.NewRecorder()
-		pages.ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/event?id="+keyOf("e1"), nil))
-
 		shown, _ := s.run(t, done, "show", keyOf("e1"))
-		for _, text := range []string{shown, page.Body.String()} {
-			requireHas(t, strings.ToLower(text), "received")
-			requireLacks(t, strings.ToLower(text), "delayed")
+		for _, text := range []string{shown, s.page(t, "event?id="+keyOf("e1"))} {
+			require.Contains(t, strings.ToLower(text), "received")
+			require.Lacks(t, strings.ToLower(text), "delayed")
 		}
 
 		s.awaitStatus(t, "1ms", negative, "billing")

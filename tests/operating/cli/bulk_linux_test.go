@@ -40,7 +40,7 @@ func withLetters(b *testing.B, letters int) *station {
 	b.Helper()
 
 	s := newStation(b, testdb.Open(b, testdb.PGX))
-	s.deliver(b, "e0")
+	s.bury(b, "e0")
 
 	ledger, payloads := s.Table("inbox"), s.Table("inbox_payloads")
 	s.Exec(b, `INSERT INTO `+ledger+` (key, received_at, consumer, source, event_id, event_type)

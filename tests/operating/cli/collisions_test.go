@@ -30,20 +30,20 @@ func TestCollisionLetters(t *testing.T) {
 		letter := testdb.Dead(t, s.ib)[0].Key.String()
 
 		status, _ := s.run(t, done, "status", "--fail-if-dead=1")
-		requireHas(t, status, `billing has 1 collision letter, not counted as dead: inbox dead --error "collision letter"`)
+		require.Contains(t, status, `billing has 1 collision letter, not counted as dead: inbox dead --error "collision letter"`)
 
 		listed, _ := s.run(t, done, "dead", "--error", "collision letter")
-		requireHas(t, listed, letter, "not attempted")
+		require.Contains(t, listed, letter, "not attempted")
 
 		for _, args := range [][]string{{"requeue", letter}, {"retry", letter}, {"requeue", "--all", "--yes"}} {
 			_, said := s.run(t, negative, args...)
-			requireHas(t, said, "needs inbox requeue --collisions")
+			require.Contains(t, said, "needs inbox requeue --collisions")
 		}
 
 		testdb.Bury(t, s.ib, "mailer", "orders", errors.New("declined"), message.NewMessage("e2", nil))
 
 		_, counted := s.run(t, negative, "requeue", "--collisions", "--all")
-		requireHas(t, counted, "1 collision letter matches")
+		require.Contains(t, counted, "1 collision letter matches")
 
 		s.run(t, done, "requeue", "--collisions", "--all", "--yes")
 		require.Eventually(t, "the letter is processed", func() bool { return db.Count(t, "inbox_payloads") == 1 })
@@ -51,16 +51,12 @@ func TestCollisionLetters(t *testing.T) {
 	})
 
 	testdb.ForEach(t, pgxAndSQLite, "of the middleware alone are refused", func(t *testing.T, db *testdb.DB) {
-		s, broker, router := newStation(t, db), running.NewBroker(), running.NewRouter(t)
-		router.AddPlugin(s.ib.Plugin)
-		router.AddMiddleware(s.ib.Middleware)
-		router.AddConsumerHandler("billing", "orders", broker, s.charge)
-		running.Run(t, router)
-		collide(t, broker)
+		s := newStation(t, db)
+		collide(t, s.serveUnderMiddleware(t, s.charge))
 		letter := testdb.Dead(t, s.ib)[0].Key.String()
 
 		_, said := s.run(t, negative, "requeue", "--collisions", letter)
-		requireHas(t, said, "publish the payload under a new id, and discard the letter")
+		require.Contains(t, said, "publish the payload under a new id, and discard the letter")
 
 		s.run(t, done, "discard", letter)
 	})

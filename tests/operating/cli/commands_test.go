@@ -2,7 +2,7 @@ package cli_test
 
 import (
 	"encoding/json"
-	"fmt"
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,7 +13,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -22,13 +24,13 @@ func TestFromADeadLetterToAProcessedEvent(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "takes three commands", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 
 		out, _ := s.run(t, done, "status")
-		requireHas(t, out, "billing", "DEAD")
+		require.Contains(t, out, "billing", "DEAD")
 
 		out, _ = s.run(t, done, "dead")
-		requireHas(t, out, "no such customer", "billing")
+		require.Contains(t, out, "no such customer", "billing")
 		key := strings.Fields(strings.Split(out, "\n")[1])[0]
 
 		out, _ = s.run(t, done, "requeue", key)
@@ -36,7 +38,7 @@ func TestFromADeadLetterToAProcessedEvent(t *testing.T) {
 		s.work(t)
 
 		out, _ = s.run(t, done, "show", "e1", "--consumer", "billing", "--source", "orders")
-		requireHas(t, out, "state         processed", "e1")
+		require.Contains(t, out, "state         processed", "e1")
 	})
 }
 
@@ -44,11 +46,11 @@ func TestDeadLettersAreListedWithoutTheirMessages(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "which may be large", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 		s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET message = ''") // an error for those who read it
 
 		out, _ := s.run(t, done, "dead", "--json")
-		requireHas(t, out, "stored message")
+		require.Contains(t, out, "stored message")
 
 		out, _ = s.run(t, done, "dead")
 		if !strings.HasSuffix(out, "no such customer\n") {
@@ -61,21 +63,19 @@ func TestShow(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "finds an event by its parts, its key, or its id alone, and shows its payload when asked to", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 
-		key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+		key := keyOf("e1")
 
 		for _, args := range [][]string{{"show", "e1", "--consumer=billing", "--source=orders"}, {"show", key}, {"show", "e1"}, {"show", "e1", "--scan"}} {
 			out, _ := s.run(t, done, args...)
-			requireHas(t, out, key, "billing", "orders", "state         dead", "no such customer", "attempts")
+			require.Contains(t, out, key, "billing", "orders", "state         dead", "no such customer", "attempts")
 
-			if strings.Contains(out, "secret") {
-				t.Errorf("%v shows the payload", args)
-			}
+			require.Lacks(t, out, "secret")
 		}
 
 		out, _ := s.run(t, done, "show", key, "--payload")
-		requireHas(t, out, "secret payload of e1")
+		require.Contains(t, out, "secret payload of e1")
 
 		out, _ = s.run(t, done, "show", key, "--json", "--payload")
 		e := object(t, out)
@@ -84,27 +84,26 @@ func TestShow(t *testing.T) {
 
 		const timed = "0197a3c2-8f00-7000-8000-000000000001"
 
-		s.deliver(t, timed)
+		s.bury(t, timed)
 		out, _ = s.run(t, done, "show", timed)
-		requireHas(t, out, keyOf(timed), "state         dead", "created       2025-06-24 21:05:26.272 UTC")
+		require.Contains(t, out, keyOf(timed), "state         dead", "created       2025-06-24 21:05:26.272 UTC")
 
 		const early = "03000000-0000-7000-8000-000000000001" // by the clock of its producer
 
-		s.deliver(t, early)
+		s.bury(t, early)
 		out, _ = s.run(t, done, "show", early)
-		requireHas(t, out, "created       2074-07-", " UTC, in ")
+		require.Contains(t, out, "created       2074-07-", " UTC, in ")
 
-		events, err := s.ib.Publisher("events", new(downBroker)) // published messages are not kept
-		require.OK(t, err)
+		events := fixture.NewPublisher(t, s.ib, "events", running.Failing(errors.New(brokerIsDown))) // published messages are not kept
 
-		_, err = s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return []*message.Message{message.NewMessage("receipt", []byte("12345"))},
 				events.Publish("paid", message.NewMessageWithContext(msg.Context(), "notice", nil))
 		})(message.NewMessage("e3", nil))
 		require.ErrorNames(t, err, brokerIsDown)
 
 		out, _ = s.run(t, done, "show", keyOf("e3"))
-		requireHas(t, out, "state         processed", "output        message receipt, 5 bytes\n",
+		require.Contains(t, out, "state         processed", "output        message receipt, 5 bytes\n",
 			"output        message notice, 0 bytes, to topic paid of publisher events")
 
 		_, complaint := s.run(t, negative, "show", "e2", "--consumer=billing", "--source=orders")
@@ -124,11 +123,11 @@ func TestStatus(t *testing.T) {
 	testdb.ForEach(t, pgxAndSQLite, "tells what waits, and fails for probes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		out, _ := s.run(t, done, "status", "--fail-if-stale=10m", "--fail-if-dead=1")
-		requireHas(t, out, "No unfinished events, no dead letters", "ib.Plugin", "ib.Run")
-		s.deliver(t, "e1")
+		require.Contains(t, out, "No unfinished events, no dead letters", "ib.Plugin", "ib.Run")
+		s.bury(t, "e1")
 
 		out, _ = s.run(t, done, "status")
-		requireHas(t, out, "billing   0         0       0        1     -\n") // nothing waits, so nothing is the oldest
+		require.Contains(t, out, "billing   0         0       0        1     -\n") // nothing waits, so nothing is the oldest
 
 		out, _ = s.run(t, done, "status", "--json")
 		got := object(t, out)
@@ -150,7 +149,7 @@ func TestStatus(t *testing.T) {
 		requireLine(t, complaint, `"mailer" is behind`, "unprocessed event")
 
 		out, _ = s.run(t, done, "stale")
-		requireHas(t, out, "80000000-0000-0000-0000-000000000009", "received")
+		require.Contains(t, out, "80000000-0000-0000-0000-000000000009", "received")
 		_, complaint = s.run(t, negative, "stale", "--older-than=40000d")
 		requireLine(t, complaint, "no event")
 	})
@@ -214,13 +213,9 @@ func TestDecisions(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "by filter count first, and are all or nothing by key", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		for i := range 5 {
-			s.deliver(t, fmt.Sprint("e", i))
-		}
+		s.bury(t, running.Numbered("e%d", 5)...)
 
-		dead := func() int {
-			return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")+" WHERE dead_at IS NOT NULL")
-		}
+		dead := func() int { return len(testdb.Dead(t, s.ib)) }
 
 		_, complaint := s.run(t, negative, "requeue", "--error=customer")
 		requireLine(t, complaint, "5 dead letters match", "--yes")
@@ -229,8 +224,8 @@ func TestDecisions(t *testing.T) {
 		_, complaint = s.run(t, negative, "dead", "--older-than=1h")
 		requireLine(t, complaint, "no dead letter matches")
 
-		key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
-		nobody := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "nobody"}).String()
+		key := keyOf("e1")
+		nobody := keyOf("nobody")
 		_, complaint = s.run(t, negative, "discard", key, nobody)
 		requireLine(t, complaint, nobody, "nothing was discarded")
 		require.Equal(t, "dead", dead(), 5)
@@ -245,8 +240,7 @@ func TestDecisions(t *testing.T) {
 	})
 	testdb.ForEach(t, pgxAndSQLite, "about what is on record need --yes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.broken = false
-		s.deliver(t, "e1")
+		s.process(t, "e1")
 
 		args := []string{"forget", "e1", "--consumer=billing", "--source=orders"}
 		_, complaint := s.run(t, negative, args...)
@@ -256,8 +250,7 @@ func TestDecisions(t *testing.T) {
 		_, complaint = s.run(t, negative, append(args, "--yes")...)
 		requireLine(t, complaint, "not on record")
 
-		s.broken = true
-		s.deliver(t, "e1") // which is a dead letter now
+		s.bury(t, "e1") // which is a dead letter now
 		_, complaint = s.run(t, negative, append(args, "--yes")...)
 		requireLine(t, complaint, "dead", "requeue")
 		require.Equal(t, "messages", s.Count(t, "inbox_payloads"), 1)
@@ -272,7 +265,7 @@ func TestMigrate(t *testing.T) {
 		requireLine(t, complaint, "inbox migrate")
 
 		sql, _ := s.run(t, done, "migrate", "--dry-run")
-		requireHas(t, sql, "CREATE TABLE", `"`+s.Schema+`"."inbox"`)
+		require.Contains(t, sql, "CREATE TABLE", `"`+s.Schema+`"."inbox"`)
 		_, _ = s.run(t, failed, "status")
 
 		_, told := s.run(t, done, "migrate")
@@ -320,7 +313,7 @@ func TestMigrate(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "says that it partitions a table", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		sql, _ := s.run(t, done, "migrate", "--partitioning=24h", "--dry-run")
-		requireHas(t, sql, "partitioned", "cannot be undone")
+		require.Contains(t, sql, "partitioned", "cannot be undone")
 		_, _ = s.run(t, negative, "partitions")
 		_, told := s.run(t, done, "migrate", "--partitioning=24h")
 		requireLine(t, told, "partitioned")
@@ -346,7 +339,7 @@ func TestSchema(t *testing.T) {
 
 	for _, dialect := range []string{"postgres", "sqlite"} {
 		out, _ := (&station{DB: &testdb.DB{Schema: "shop"}}).run(t, done, "schema", "--dialect", dialect)
-		requireHas(t, out, "CREATE TABLE", `"shop"."inbox"`)
+		require.Contains(t, out, "CREATE TABLE", `"shop"."inbox"`)
 	}
 }
 
@@ -355,7 +348,7 @@ func TestBench(t *testing.T) {
 	testdb.ForEach(t, pgxAndSQLite, "leaves nothing behind", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		out, _ := s.run(t, done, "bench", "--duration=20ms", "--in-flight=2")
-		requireHas(t, out, "without an inbox", "duplicates")
+		require.Contains(t, out, "without an inbox", "duplicates")
 
 		require.Equal(t, "tables of the bench", s.benchTables(t), 0)
 	})
@@ -383,17 +376,7 @@ func TestCompletion(t *testing.T) {
 	t.Parallel()
 
 	out, _ := (&station{DB: &testdb.DB{Schema: "shop"}}).run(t, done, "completion", "bash")
-	requireHas(t, out, "bash completion")
-}
-
-func requireHas(t testing.TB, text string, words ...string) {
-	t.Helper()
-
-	for _, word := range words {
-		if !strings.Contains(text, word) {
-			t.Errorf("no %q in\n%s", word, text)
-		}
-	}
+	require.Contains(t, out, "bash completion")
 }
 
 func object(t testing.TB, line string) (o map[string]any) {

@@ -4,36 +4,35 @@ import (
 	"bufio"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestConsole(t *testing.T) {
 	t.Parallel()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, "serves the pages at a secret address until it is interrupted", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "serves the pages at a secret address until it is interrupted", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 
 		address := s.serveConsole(t)
 		status, page := get(t, address+"dead")
 		require.Equal(t, "status", status, http.StatusOK)
-		requireHas(t, page, "no such customer", "inbox in ")
+		require.Contains(t, page, "no such customer", "inbox in ")
+		require.Lacks(t, page, "<button class=") // without --write
 
 		if mysql := regexp.MustCompile(`@tcp\((.*)\)/(.*)\?`).FindStringSubmatch(db.DSN); mysql != nil {
-			requireHas(t, page, "in "+mysql[2]+" at "+mysql[1])
-		}
-
-		if strings.Contains(page, "<button class=") {
-			t.Errorf("without --write there are buttons:\n%s", page)
+			require.Contains(t, page, "in "+mysql[2]+" at "+mysql[1])
 		}
 
 		_, page = get(t, address+"event?id=e1&payload=1")
-		requireHas(t, page, "<h2>Payload</h2>")
+		require.Contains(t, page, "<h2>Payload</h2>")
 
 		host, _, _ := strings.Cut(strings.TrimPrefix(address, "http://"), "/")
 		status, _ = get(t, "http://"+host+"/dead")
@@ -117,14 +116,36 @@ func TestPause(t *testing.T) {
 		requireLine(t, out, "paused")
 		requireLine(t, complaint, `no consumer "billing" is known`)
 		out, _ = s.run(t, done, "status")
-		requireHas(t, out, "billing is paused: inbox resume billing")
+		require.Contains(t, out, "billing is paused: inbox resume billing")
 		out, _ = s.run(t, done, "resume", "billing")
 		requireLine(t, out, "resumed")
 
-		if out, _ = s.run(t, done, "status"); strings.Contains(out, "paused") {
-			t.Errorf("it is still paused:\n%s", out)
-		}
+		out, _ = s.run(t, done, "status")
+		require.Lacks(t, out, "paused")
 	})
+}
+
+func anybody(*http.Request) bool { return true }
+
+// pages returns the station's console.
+func (s *station) pages(t testing.TB, opts ...console.Option) http.Handler {
+	t.Helper()
+
+	pages, err := console.New(s.ib, opts...)
+	require.OK(t, err)
+
+	return pages
+}
+
+// send sends a request with an encoded form, which may be empty.
+func send(pages http.Handler, method, path, form string) *httptest.ResponseRecorder {
+	request := httptest.NewRequest(method, path, strings.NewReader(form))
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+	response := httptest.NewRecorder()
+	pages.ServeHTTP(response, request)
+
+	return response
 }
 
 // keysField returns the field of a page's first form that has its events and their state, encoded for a request.

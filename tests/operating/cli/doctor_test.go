@@ -15,7 +15,6 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -75,11 +74,7 @@ func TestDoctorsHintAtAMissingRetention(t *testing.T) {
 			"innodb_doublewrite,innodb_flush_log_at_trx_commit,sync_binlog"
 
 		s := &station{DB: db, ib: db.New(t)}
-		router, orders := running.NewRouter(t), running.NewBroker()
-		router.AddPlugin(s.ib.Plugin)
-		router.AddMiddleware(s.ib.Middleware)
-		router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error { return nil })
-		running.Run(t, router)
+		orders := s.serveUnderMiddleware(t, func(*message.Message) error { return nil })
 		orders.DeliverIDs(t, "e1")
 
 		text, hints := s.run(t, done, "doctor", unsafeServer)
@@ -96,13 +91,7 @@ func TestDoctorsHintAtAnOutboxsOrder(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "is no problem, and ends with the trigger", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		findings, err := s.ib.Check(t.Context())
-		require.OK(t, err)
-
-		ignore := "--ignore=retention"
-		for _, f := range findings {
-			ignore += "," + f.Name
-		}
+		_, ignore := s.ignoreFindings(t)
 
 		hints := func(ignore string) string {
 			_, text := s.run(t, done, "doctor", ignore)
@@ -146,16 +135,25 @@ func TestDoctorsHintAtRandomIDs(t *testing.T) {
 	})
 }
 
-func requireHintUntilSwitch(t *testing.T, s *station) {
+// ignoreFindings returns the current findings, and the flag that ignores them and the hint at a retention.
+func (s *station) ignoreFindings(t *testing.T) (findings []inbox.Finding, flag string) {
 	t.Helper()
 
 	findings, err := s.ib.Check(t.Context())
 	require.OK(t, err)
 
-	ignore := "--ignore=retention"
+	flag = "--ignore=retention"
 	for _, f := range findings {
-		ignore += "," + f.Name
+		flag += "," + f.Name
 	}
+
+	return findings, flag
+}
+
+func requireHintUntilSwitch(t *testing.T, s *station) {
+	t.Helper()
+
+	findings, ignore := s.ignoreFindings(t)
 
 	hints := func(ignore string) string {
 		objects, text := s.run(t, done, "doctor", "--json", ignore)

@@ -54,16 +54,16 @@ func newLettersStation(t *testing.T, db *testdb.DB) lettersStation {
 func (s lettersStation) orphan(t *testing.T, consumer, id, payload string) inbox.Key {
 	t.Helper()
 
-	ev := inbox.Event{Consumer: consumer, Source: "orders", ID: id}
+	key := keyIn(consumer, id)
 
 	s.brokers[consumer].Deliver(t, message.NewMessage(id, []byte("placed")))
-	s.await(t, inbox.KeyOf(ev), inbox.StateProcessed)
+	s.await(t, key, inbox.StateProcessed)
 	s.brokers[consumer].Deliver(t, message.NewMessage(id, []byte(payload)))
 
 	require.Eventually(t, "the event is purged", func() bool {
 		s.run(t, done, "purge", "--older-than", "1ms", "--yes")
 
-		return s.entry(t, inbox.KeyOf(ev)).State == ""
+		return s.entryOf(t, key).State == ""
 	})
 
 	dead := testdb.Dead(t, s.ib)
@@ -71,21 +71,9 @@ func (s lettersStation) orphan(t *testing.T, consumer, id, payload string) inbox
 	return dead[len(dead)-1].Key
 }
 
-func (s lettersStation) entry(t *testing.T, key inbox.Key) (found inbox.Entry) {
-	t.Helper()
-
-	for e, err := range s.ib.Entries(t.Context(), inbox.Filter{Keys: []inbox.Key{key}}) {
-		require.OK(t, err)
-
-		found = e
-	}
-
-	return found
-}
-
 func (s lettersStation) await(t *testing.T, key inbox.Key, state inbox.State) {
 	t.Helper()
-	require.Eventually(t, "the event is "+string(state), func() bool { return s.entry(t, key).State == state })
+	require.Eventually(t, "the event is "+string(state), func() bool { return s.entryOf(t, key).State == state })
 }
 
 // requireErases checks that a name finds a letter, and erases it.
@@ -93,14 +81,14 @@ func (s lettersStation) requireErases(t *testing.T, name string, letter inbox.Ke
 	t.Helper()
 
 	shown, _ := s.run(t, done, "show", name)
-	requireHas(t, shown, letter.String())
+	require.Contains(t, shown, letter.String())
 
 	_, asked := s.run(t, negative, "erase", name)
-	requireHas(t, asked, letter.String(), "1 collision letter;")
+	require.Contains(t, asked, letter.String(), "1 collision letter;")
 
 	s.run(t, done, "erase", name, "--yes")
 
-	e := s.entry(t, letter)
+	e := s.entryOf(t, letter)
 	require.Equal(t, "the letter is erased", e.Erasure != nil && e.Message == nil && e.Original == nil, true)
 }
 
@@ -111,7 +99,7 @@ func TestErasureFindsTheLettersOfAPurgedEvent(t *testing.T) {
 		const id = "0b9f2c1e-5d43-4a7b-9c11-7e2f8a6d4b30"
 
 		s := newLettersStation(t, db)
-		key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e2"})
+		key := keyIn("billing", "e2")
 
 		s.requireErases(t, "e1", s.orphan(t, "billing", "e1", "paid"))
 		s.requireErases(t, key.String(), s.orphan(t, "billing", "e2", "paid"))
@@ -127,7 +115,7 @@ func TestErasureFindsTheLettersOfAPurgedEvent(t *testing.T) {
 			s.requireErases(t, id, s.orphan(t, "billing", id, "paid"))
 		}
 
-		require.Equal(t, "the other letter", s.entry(t, other).State, inbox.StateDead)
+		require.Equal(t, "the other letter", s.entryOf(t, other).State, inbox.StateDead)
 	})
 
 	testdb.ForEach(t, allDialects, "after a requeue or an edit", func(t *testing.T, db *testdb.DB) {
@@ -144,7 +132,7 @@ func TestErasureFindsTheLettersOfAPurgedEvent(t *testing.T) {
 		s.requireErases(t, "e2", waiting)
 
 		edited := s.orphan(t, "billing", "e3", "paid")
-		require.OK(t, s.ib.RequeueEdited(t.Context(), edited, s.entry(t, edited).Revision, []byte("bad edit")))
+		require.OK(t, s.ib.RequeueEdited(t.Context(), edited, s.entryOf(t, edited).Revision, []byte("bad edit")))
 		s.await(t, edited, inbox.StateDead)
 		s.requireErases(t, "e3", edited)
 	})
@@ -167,7 +155,7 @@ func TestErasureFindsTheLettersOfAPurgedEvent(t *testing.T) {
 		s.await(t, inbox.KeyOf(lookalike), inbox.StateDead)
 
 		_, said := s.run(t, usage, "erase", "e1", "--yes")
-		requireHas(t, said, "ambiguous")
+		require.Contains(t, said, "ambiguous")
 
 		s.run(t, done, "erase", "e1", "--consumer", "billing", "--yes")
 
@@ -220,7 +208,7 @@ func TestErasureBesideABacklog(t *testing.T) {
 			t.Errorf("the backlog costs %d bytes", added)
 		}
 
-		require.Equal(t, "the letter is erased", s.entry(t, letter).Erasure != nil, true)
+		require.Equal(t, "the letter is erased", s.entryOf(t, letter).Erasure != nil, true)
 	})
 }
 
@@ -229,9 +217,6 @@ func TestAnErasuresResult(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "names the other consumers that still hold the id", func(t *testing.T, db *testdb.DB) {
 		s := newLettersStation(t, db)
-		keyIn := func(consumer, id string) inbox.Key {
-			return inbox.KeyOf(inbox.Event{Consumer: consumer, Source: "orders", ID: id})
-		}
 
 		for _, id := range []string{"e1", uuid.Must(uuid.NewV7()).String(), strings.Repeat("x", 300)} {
 			for consumer, broker := range s.brokers {
@@ -240,7 +225,7 @@ func TestAnErasuresResult(t *testing.T) {
 			}
 
 			result, _ := s.run(t, done, "erase", keyIn("billing", id).String(), "--yes")
-			requireHas(t, result, "1 erased\n", `consumer "mailer"`, keyIn("mailer", id).String())
+			require.Contains(t, result, "1 erased\n", `consumer "mailer"`, keyIn("mailer", id).String())
 
 			result, _ = s.run(t, done, "erase", id, "--consumer", "billing", "--yes", "--json")
 			requireLine(t, result, `"erased":1`, `"consumer":"mailer"`, keyIn("mailer", id).String())
@@ -256,6 +241,6 @@ func TestAnErasuresResult(t *testing.T) {
 		other := s.orphan(t, "mailer", "e1", "paid")
 
 		result, _ := s.run(t, done, "erase", "e1", "--consumer", "billing", "--yes")
-		requireHas(t, result, "1 erased\n", `consumer "mailer"`, other.String())
+		require.Contains(t, result, "1 erased\n", `consumer "mailer"`, other.String())
 	})
 }

@@ -18,10 +18,7 @@ func TestErasingAListOfIDs(t *testing.T) {
 		s, long := newStation(t, db), strings.Repeat("x", 300)
 		ids := []string{"a", "007", `{"a\b", NULL}`, "order\u00a017", long + "1", importedUUID}
 		spared := []string{"A", "7", long + "2"}
-
-		for _, id := range append(ids, spared...) {
-			s.deliver(t, id)
-		}
+		s.bury(t, append(ids, spared...)...)
 
 		list := strings.Replace(strings.Join(ids, "\n"), importedUUID, strings.ToUpper(importedUUID), 1)
 		s.run(t, negative, "erase", "unknown", "--yes")

@@ -14,25 +14,24 @@ func TestEraseNamesAHandledLetterAndAnEarlierErasure(t *testing.T) {
 	t.Parallel()
 
 	s := newLettersStation(t, testdb.Open(t, testdb.Default()))
-	event := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"})
+	event := keyIn("billing", "e1")
 
 	s.brokers["billing"].Deliver(t, message.NewMessage("e1", []byte("placed")))
 	s.await(t, event, inbox.StateProcessed)
 	s.brokers["billing"].Deliver(t, message.NewMessage("e1", []byte("paid")))
-	testdb.AwaitDead(t, s.ib, 1)
 
-	letter := testdb.Dead(t, s.ib)[0].Key
-	require.OK(t, s.ib.RequeueEdited(t.Context(), letter, s.entry(t, letter).Revision, []byte("placed")))
+	letter := testdb.AwaitDead(t, s.ib, 1)[0].Key
+	require.OK(t, s.ib.RequeueEdited(t.Context(), letter, s.entryOf(t, letter).Revision, []byte("placed")))
 	s.await(t, letter, inbox.StateProcessed)
 
 	_, asked := s.run(t, negative, "erase", event.String())
-	requireHas(t, asked, letter.String(), "1 event and 1 collision letter")
+	require.Contains(t, asked, letter.String(), "1 event and 1 collision letter")
 
 	_, note := s.run(t, done, "erase", event.String(), "--yes")
-	requireLacks(t, note, "already")
+	require.Lacks(t, note, "already")
 
 	_, note = s.run(t, done, "erase", event.String(), "--yes")
-	requireHas(t, note, "1 event had already been erased")
+	require.Contains(t, note, "1 event had already been erased")
 }
 
 func TestALetterWithoutAnIDIsNotCalledRejected(t *testing.T) {
@@ -43,5 +42,5 @@ func TestALetterWithoutAnIDIsNotCalledRejected(t *testing.T) {
 	testdb.AwaitDead(t, s.ib, 1)
 
 	listed, _ := s.run(t, done, "dead")
-	requireHas(t, listed, "billing: not attempted")
+	require.Contains(t, listed, "billing: not attempted")
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -119,15 +118,15 @@ func TestAnErasureRequest(t *testing.T) {
 		}
 
 		out, _ := s.run(t, done, "search", name)
-		requireHas(t, strings.Join(strings.Fields(out), " "),
+		require.Contains(t, strings.Join(strings.Fields(out), " "),
 			"message event escaped", "metadata event addressed", "last error event failed", "history event retried")
-		requireHas(t, s.dump(t), name)
+		require.Contains(t, s.dump(t), name)
 
 		_, complaint := s.run(t, negative, "discard", "--payload", name)
 		requireLine(t, complaint, "no dead letter matches")
 
 		(&scene{station: s}).shell(t, "inbox search '"+name+"' --json | inbox erase - --yes")
-		requireLacks(t, s.dump(t), "Sons")
+		require.Lacks(t, s.dump(t), "Sons")
 		s.run(t, negative, "search", name)
 		require.Equal(t, "the other event", s.searchOneByOne(t, inbox.MessageQuery{Payload: "李"}), []string{"other: message"})
 	})
@@ -137,16 +136,12 @@ func TestAnErasureRequest(t *testing.T) {
 		s.fail(t, "e1")
 		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: brokerIsDown}), []string{"e1: last error"})
 		s.run(t, done, "erase", "e1", "--yes")
-		requireLacks(t, s.dump(t), brokerIsDown)
+		require.Lacks(t, s.dump(t), brokerIsDown)
 	})
 }
 
 func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 	t.Parallel()
-
-	key := func(id string) inbox.Key {
-		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
-	}
 
 	// The error is so long that a heartbeat needs several rows.
 	fail := func(t *testing.T, s *station, id string) {
@@ -164,21 +159,21 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
 
-		_, err := newStation(t, db).ib.Erase(t.Context(), key("unlisted"))
+		_, err := newStation(t, db).ib.Erase(t.Context(), keyIn("billing", "unlisted"))
 		require.OK(t, err)
 
 		args := []string{"erase", "ann", "--consumer=billing", "--source=orders", "--yes"}
 		out, _ := s.run(t, done, args...)
 		requireLine(t, out, "1 erased")
-		requireLacks(t, s.dump(t), "ann@")
+		require.Lacks(t, s.dump(t), "ann@")
 
 		stop() // writes another heartbeat
-		requireLacks(t, s.dump(t), "ann@")
-		requireLacks(t, s.dump(t), "unlisted@")
-		requireHas(t, s.dump(t), "e1@", "e4@")
+		require.Lacks(t, s.dump(t), "ann@")
+		require.Lacks(t, s.dump(t), "unlisted@")
+		require.Contains(t, s.dump(t), "e1@", "e4@")
 
 		_, complaint := s.run(t, negative, args...)
-		requireLacks(t, complaint, "--")
+		require.Lacks(t, complaint, "--")
 	})
 
 	testdb.ForEach(t, allDialects, "is advised if the id names another consumer's record", func(t *testing.T, db *testdb.DB) {
@@ -188,15 +183,14 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		stop()
 
 		mailer := newStation(t, db, fixture.Consumer("mailer"))
-		mailer.broken = false
-		mailer.deliver(t, "ann")
+		mailer.process(t, "ann")
 
 		_, complaint := s.run(t, done, "erase", "ann", "--yes")
-		requireHas(t, complaint, "under the key "+keyOf("ann")+": erase that key too")
+		require.Contains(t, complaint, "under the key "+keyOf("ann")+": erase that key too")
 
 		_, complaint = s.run(t, done, "erase", "ann", keyOf("ann"), "--yes")
-		requireLacks(t, complaint, "that key too")
-		requireLacks(t, s.dump(t), "ann@")
+		require.Lacks(t, complaint, "that key too")
+		require.Lacks(t, s.dump(t), "ann@")
 	})
 
 	// startFailing returns a process whose heartbeat has a full list.
@@ -218,22 +212,22 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		var keys []inbox.Key
 		for i := range 501 {
-			keys = append(keys, key(fmt.Sprint("other", i)))
+			keys = append(keys, keyIn("billing", fmt.Sprint("other", i)))
 		}
 
-		_, err := s.ib.Erase(t.Context(), append(keys, key("e1"))...)
+		_, err := s.ib.Erase(t.Context(), append(keys, keyIn("billing", "e1"))...)
 		require.OK(t, err)
 		stop()
 
 		processes, err := s.ib.Processes(t.Context())
 		require.OK(t, err)
 		require.Equal(t, "failing events", len(processes[0].Failing), 4)
-		requireLacks(t, s.dump(t), "e1@")
+		require.Lacks(t, s.dump(t), "e1@")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "needs a frozen process only for its own errors", func(t *testing.T, db *testdb.DB) {
 		s, _ := startFailing(t, db)
-		s.deliver(t, "processed")
+		s.process(t, "processed")
 
 		table := db.Table("inbox_upkeep")
 		row := db.Lines(t, "SELECT duty FROM "+table+" WHERE duty LIKE 'heartbeat of process%0000'")[0]
@@ -244,7 +238,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		for id, fails := range map[string]bool{"processed": false, "unknown": false, "e1": true} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			_, err := s.ib.Erase(ctx, key(id))
+			_, err := s.ib.Erase(ctx, keyIn("billing", id))
 
 			cancel()
 			require.Equal(t, fmt.Sprintf("erasing %s fails (%v)", id, err), err != nil, fails)
@@ -255,12 +249,10 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "leaves no error of an event that is no longer listed", func(t *testing.T, db *testdb.DB) {
 		s, stop := startFailing(t, db)
-		for _, id := range []string{"e1", "e2", "e3", "e4", "e5"} {
-			s.deliver(t, id)
-		}
+		s.process(t, "e1", "e2", "e3", "e4", "e5")
 
 		stop()
-		requireLacks(t, s.dump(t), "example.com")
+		require.Lacks(t, s.dump(t), "example.com")
 	})
 
 	testdb.ForEach(t, allDialects, "follows the search's advice for an ended process", func(t *testing.T, db *testdb.DB) {
@@ -276,14 +268,14 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		for _, text := range []string{"e1@", "e2@", "e3@"} {
 			_, note := s.run(t, negative, "search", text)
-			requireHas(t, note, "run: inbox erase")
+			require.Contains(t, note, "run: inbox erase")
 
 			_, command, _ := strings.Cut(note, "run: inbox ")
 			command, _, _ = strings.Cut(command, "\n")
 			s.run(t, done, strings.Fields(command)...)
 		}
 
-		requireLacks(t, s.dump(t), "example.com")
+		require.Lacks(t, s.dump(t), "example.com")
 	})
 }
 
@@ -299,7 +291,7 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		s.awaitStatus(t, "1h", done, `failing: event "e2"`)
 
 		_, complaint := s.run(t, negative, "search", "declined")
-		requireHas(t, complaint, `a heartbeat has the text in the error of event "e2"`)
+		require.Contains(t, complaint, `a heartbeat has the text in the error of event "e2"`)
 
 		s.run(t, negative, "erase", "e1")
 		s.run(t, negative, "erase", "e1", "unknown", "--yes")
@@ -311,41 +303,29 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		requireLine(t, complaint, "delete its message from the poison queue")
 
 		mailer := newStation(t, db, fixture.Consumer("mailer"))
-		mailer.broken = false
-		mailer.deliver(t, "e2")
+		mailer.process(t, "e2")
 
 		for _, args := range [][]string{{"show", "e2", "--scan"}, {"erase", "e2", "--yes"}} {
 			_, complaint = s.run(t, done, args...)
-			requireHas(t, complaint, "results of Once under the key "+keyOf("e2"))
+			require.Contains(t, complaint, "results of Once under the key "+keyOf("e2"))
 		}
 
 		s.run(t, done, "erase", "e2", "--consumer=billing", "--source=orders", "--yes")
-		requireLacks(t, s.dump(t), "receipt")
+		require.Lacks(t, s.dump(t), "receipt")
 	})
 
 	testdb.ForEach(t, withOnce, "works in the console", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		s.poison(t, "e1", "charge", "receipt")
 
-		pages, err := console.New(s.ib, console.WithAuthorizeErase(func(*http.Request) bool { return true }))
-		require.OK(t, err)
-
-		send := func(method, path, form string) *httptest.ResponseRecorder {
-			request := httptest.NewRequest(method, path, strings.NewReader(form))
-			request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-
-			response := httptest.NewRecorder()
-			pages.ServeHTTP(response, request)
-
-			return response
-		}
+		pages := s.pages(t, console.WithAuthorizeErase(anybody))
 
 		for _, path := range []string{"/search?payload=receipt", "/event?id=" + keyOf("e1"), "/event?id=e1&consumer=billing&source=orders"} {
-			requireHas(t, send(http.MethodGet, path, "").Body.String(), `value="`+keyOf("e1"), "repeats its steps")
+			require.Contains(t, send(pages, http.MethodGet, path, "").Body.String(), `value="`+keyOf("e1"), "repeats its steps")
 		}
 
-		form := keysField(send(http.MethodGet, "/search?payload=receipt", "").Body.String())
-		requireHas(t, send(http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
-		requireLacks(t, s.dump(t), "receipt")
+		form := keysField(send(pages, http.MethodGet, "/search?payload=receipt", "").Body.String())
+		require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
+		require.Lacks(t, s.dump(t), "receipt")
 	})
 }

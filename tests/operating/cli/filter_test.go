@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -31,7 +32,7 @@ func TestErrorFilterReportsMatchesInAnotherCase(t *testing.T) {
 	requireLine(t, warning, "skipped 1 event ", "--ignore-case")
 
 	_, warning = s.run(t, negative, "dead", "--error=délai")
-	requireHas(t, warning, "--ignore-case")
+	require.Contains(t, warning, "--ignore-case")
 	_, warning = s.run(t, negative, "dead", "--error=délai", "--consumer=mailer")
 	requireLine(t, warning, "no dead letter matches")
 
@@ -44,7 +45,7 @@ func TestPayloadFilterKeepsAllJSONFields(t *testing.T) {
 	t.Parallel()
 
 	s := newStation(t, testdb.Open(t, testdb.SQLite))
-	s.deliver(t, "e1")
+	s.bury(t, "e1")
 
 	listed, _ := s.run(t, done, "dead", "--json")
 	found, _ := s.run(t, done, "dead", "--json", "--payload=e1")
@@ -60,13 +61,13 @@ func TestPrintedErrorsKeepTheirSpaces(t *testing.T) {
 	testdb.Bury(t, s.ib, "billing", "orders", errors.New(cause), message.NewMessage("e1", nil))
 
 	out, _ := s.run(t, done, "show", "e1")
-	requireHas(t, out, "last error    "+cause)
+	require.Contains(t, out, "last error    "+cause)
 
 	c := s.command("dead")
 	shown := onTerminal(t, c)
 	require.OK(t, c.Wait())
 	require.Eventually(t, "the terminal shows the error", func() bool { return strings.Contains(shown.String(), "detected") })
-	requireHas(t, shown.String(), cause)
+	require.Contains(t, shown.String(), cause)
 }
 
 func TestBlockedKeys(t *testing.T) {
@@ -74,13 +75,8 @@ func TestBlockedKeys(t *testing.T) {
 
 	s := newStation(t, testdb.Open(t, anyEngine()))
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	sub, err := s.ib.Subscriber("billing", broker, inbox.WithMaxAttempts(1), inbox.WithStrictOrder(),
+	stored, _ := fixture.Subscribe(t, s.ib, broker, inbox.WithMaxAttempts(1), inbox.WithStrictOrder(),
 		inbox.WithOrderingKey(func(msg *message.Message) string { return msg.UUID[:1] }))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	stored, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
 
 	dead := []string{"a-placed", "b-placed", "c-placed", "d-placed"}
 	for _, id := range dead {
@@ -97,7 +93,7 @@ func TestBlockedKeys(t *testing.T) {
 	require.Equal(t, "dead letters, oldest first", regexp.MustCompile(`.-placed`).FindAllString(out, -1), dead)
 
 	out, _ = s.run(t, done, "show", " a-paid ")
-	requireHas(t, out, "after earlier events of its ordering key")
+	require.Contains(t, out, "after earlier events of its ordering key")
 
 	out, warning := s.run(t, done, "cancel", "--all", "--yes")
 	requireLine(t, out, "1 cancelled")

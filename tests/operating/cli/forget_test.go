@@ -12,34 +12,29 @@ func TestForgettingAWindow(t *testing.T) {
 
 	testdb.ForEachDialect(t, "counts first, and needs --yes", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "dead")
+		s.bury(t, "dead")
 
-		s.broken = false
-		s.deliver(t, "e1")
-		s.deliver(t, "e2")
-
-		records := func() int { return s.Int(t, "SELECT count(*) FROM "+s.Inbox()) }
+		s.process(t, "e1", "e2")
 
 		out, complaint := s.run(t, negative, "forget", "--consumer=billing", "--since=2020-01-08T10:00:00+01:00")
-		requireHas(t, out, `"billing"`, "since     2020-01-08T09:00:00Z", "until     20", "1 dead", "2 events to forget")
-		requireHas(t, complaint, "add --yes", "writes, calls and messages", "after the replay")
+		require.Contains(t, out, `"billing"`, "since     2020-01-08T09:00:00Z", "until     20", "1 dead", "2 events to forget")
+		require.Contains(t, complaint, "add --yes", "writes, calls and messages", "after the replay")
 
 		for _, elsewhere := range []string{"--source=refunds", "--until=1h", "--consumer=biling"} {
 			_, complaint = s.run(t, negative, "forget", "--consumer=billing", "--since=2h", "--yes", elsewhere)
-			requireHas(t, complaint, "no processed event")
+			require.Contains(t, complaint, "no processed event")
 		}
 
-		require.Equal(t, "records", records(), 3)
+		require.Equal(t, "records", s.Count(t, "inbox"), 3)
 
 		out, _ = s.run(t, done, "forget", "--consumer=billing", "--source=orders", "--all", "--yes", "--json")
-		requireHas(t, out, `"forgotten":2`, `"dead":1`, `"until":"20`)
-		require.Equal(t, "records", records(), 1)
+		require.Contains(t, out, `"forgotten":2`, `"dead":1`, `"until":"20`)
+		require.Equal(t, "records", s.Count(t, "inbox"), 1)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{anyEngine()}, "refuses an unclear window", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.broken = false
-		s.deliver(t, "e1")
+		s.process(t, "e1")
 
 		for _, c := range []struct {
 			args      []string
@@ -61,9 +56,9 @@ func TestForgettingAWindow(t *testing.T) {
 			{[]string{"--all", "--time=2020-01-08T09:00:00Z"}, "--time applies only"},
 		} {
 			_, complaint := s.run(t, usage, append([]string{"forget", "--consumer=billing", "--yes"}, c.args...)...)
-			requireHas(t, complaint, c.complaint)
+			require.Contains(t, complaint, c.complaint)
 		}
 
-		require.Equal(t, "records", s.Int(t, "SELECT count(*) FROM "+s.Inbox()), 1)
+		require.Equal(t, "records", s.Count(t, "inbox"), 1)
 	})
 }

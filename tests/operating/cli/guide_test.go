@@ -10,7 +10,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -66,7 +65,7 @@ func TestTheGuide(t *testing.T) {
 		file, name, _ := strings.Cut(where, " ")
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
 		require.OK(t, err)
-		requireHas(t, string(text), "func "+name+"(")
+		require.Contains(t, string(text), "func "+name+"(")
 
 		if !slices.ContainsFunc(sections, func(s section) bool { return s.title == title }) {
 			t.Errorf("the guide has no section %q", title)
@@ -150,7 +149,7 @@ func (s *scene) follow(t testing.TB, lines, told []string) {
 			})
 		}
 
-		requireHas(t, out, want)
+		require.Contains(t, out, want)
 		requireFits(t, out, line)
 
 		told = told[1:]
@@ -222,8 +221,4 @@ func TestCommandsInTheChapters(t *testing.T) {
 			t.Errorf("%s has %q: %s", file, command, out)
 		}
 	}
-}
-
-func keyOf(id string) string {
-	return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id}).String()
 }

@@ -109,7 +109,7 @@ func TestAConsumerWithoutAProcess(t *testing.T) {
 		s.awaitStatus(t, "1ms", negative, `"billing" is down`, "inbox mark billing retired")
 
 		out, _ := s.run(t, negative, "doctor")
-		requireHas(t, out, "consumer\n", `"billing" is down`, "inbox mark billing scales-to-zero")
+		require.Contains(t, out, "consumer\n", `"billing" is down`, "inbox mark billing scales-to-zero")
 
 		db.Exec(t, "DELETE FROM "+db.Table("inbox_upkeep")+" WHERE duty LIKE 'heartbeat of %'") // as after a day
 		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
@@ -133,7 +133,7 @@ func TestAConsumerWithoutAProcess(t *testing.T) {
 		s.awaitStatus(t, "1ms", done, "billing retired ")
 
 		out, _ = s.run(t, done, "status", "--json")
-		requireHas(t, out, `"health":[{"consumer":"billing","state":"retired"`, `"alarm":false`, `"stalls":[]`)
+		require.Contains(t, out, `"health":[{"consumer":"billing","state":"retired"`, `"alarm":false`, `"stalls":[]`)
 
 		revived := startAs(t, db, getsAnEvent)
 		s.awaitStatus(t, "1h", done, "billing healthy - 1 1 0 0")
@@ -214,9 +214,9 @@ func TestASubscriberThatIsNotReady(t *testing.T) {
 	stop := running.Run(t, router)
 
 	for range 2 {
-		requireLacks(t, s.awaitStatus(t, "1ms", done, "billing healthy - 1 "), "not checked")
+		require.Lacks(t, s.awaitStatus(t, "1ms", done, "billing healthy - 1 "), "not checked")
 		broker.isDown.Store(true)
-		requireLacks(t, s.awaitStatus(t, "1ms", negative, `"billing" is unready`, "connection refused"), "\x1b")
+		require.Lacks(t, s.awaitStatus(t, "1ms", negative, `"billing" is unready`, "connection refused"), "\x1b")
 		s.awaitStatus(t, "1h", done, "billing unready ")
 		broker.isDown.Store(false)
 	}
@@ -237,13 +237,12 @@ func TestEventsThatFailInOneReplicaAndSucceedInAnother(t *testing.T) {
 		db.SetTiming(t, beatFast)
 
 		failing, working := newStation(t, db), newStation(t, db)
-		working.broken = false
 		fail := failing.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("busy") })
 
 		for _, id := range []string{"e1", "e2"} {
 			_, err := fail(message.NewMessage(id, nil))
 			require.ErrorNames(t, err, "busy")
-			working.deliver(t, id)
+			working.process(t, id)
 		}
 
 		hasReported := func(when func(c inbox.ProcessConsumer) time.Time) bool {
@@ -269,6 +268,6 @@ func TestEventsThatFailInOneReplicaAndSucceedInAnother(t *testing.T) {
 		})
 
 		status, _ := working.run(t, done, "status", "--fail-if-stale", tolerance.String())
-		requireHas(t, status, "healthy")
+		require.Contains(t, status, "healthy")
 	})
 }

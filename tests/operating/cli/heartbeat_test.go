@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -110,11 +109,7 @@ func (s *station) awaitStatus(t testing.TB, tolerance string, wantCode int, word
 func (s *station) page(t testing.TB, path string) string {
 	t.Helper()
 
-	pages, err := console.New(s.ib, console.WithAuthorizePayloads(func(*http.Request) bool { return true }))
-	require.OK(t, err)
-
-	response := httptest.NewRecorder()
-	pages.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
+	response := send(s.pages(t, console.WithAuthorizePayloads(anybody)), http.MethodGet, "/"+path, "")
 
 	if response.Code != http.StatusOK {
 		t.Fatalf("/%s has the status %d:\n%s", path, response.Code, response.Body)
@@ -145,8 +140,8 @@ func TestAKilledService(t *testing.T) {
 		first.Kill(t)
 		s.awaitStatus(t, "1ms", negative, " silent ", `"billing" is down`, "has exited, is frozen")
 		s.awaitStatus(t, "1h", done, "billing down ")
-		requireHas(t, s.page(t, ""), "No process runs it", "Show the processes")
-		requireHas(t, s.page(t, "processes"), `"state ended">silent`)
+		require.Contains(t, s.page(t, ""), "No process runs it", "Show the processes")
+		require.Contains(t, s.page(t, "processes"), `"state ended">silent`)
 
 		second := process.Start(t, serviceVariable, spec)
 		s.awaitStatus(t, "1ms", done, " alive ", " replaced ")
@@ -229,27 +224,23 @@ func TestActivity(t *testing.T) {
 		require.Eventually(t, "the backlog is measured", func() bool {
 			return strings.Contains(s.page(t, "consumer?name=billing"), "unprocessed events, up to 1<")
 		})
-		s.deliver(t, "dead")
+		s.bury(t, "dead")
 
-		s.broken = false
-		for _, id := range []string{"e1", "e2", "e3", "e1"} {
-			s.deliver(t, id)
-		}
+		s.process(t, "e1", "e2", "e3", "e1")
 
 		s.awaitStatus(t, "1h", done, "billing unready ", " 0 3 2 1") // no subscription is left
 		stop()
 
 		other := newStation(t, db)
-		other.broken = false
 		fixture.StartUpkeep(t, other.ib)
-		other.deliver(t, "e4")
+		other.process(t, "e4")
 		s.awaitStatus(t, "1h", done, "billing healthy - 1 4 2 1")
 
-		requireHas(t, s.page(t, ""), "4 handled, 1 skipped, 2 failed", `class="failed" d="M`)
+		require.Contains(t, s.page(t, ""), "4 handled, 1 skipped, 2 failed", `class="failed" d="M`)
 
 		out, _ := s.run(t, done, "status", "--json")
-		requireHas(t, out, `"processes":[{"id":`, `"activity":[{"consumer":"billing"`, `"backlog":[null,`)
-		requireLacks(t, out, `"duty":"heartbeat`)
+		require.Contains(t, out, `"processes":[{"id":`, `"activity":[{"consumer":"billing"`, `"backlog":[null,`)
+		require.Lacks(t, out, `"duty":"heartbeat`)
 	})
 }
 
@@ -280,8 +271,7 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 	})
 	s.awaitStatus(t, "10ms", negative, `"billing" is failing`)
 
-	s.broken = false
-	s.deliver(t, "e1")
+	s.process(t, "e1")
 	s.awaitStatus(t, "10ms", done, "billing healthy - 1 1")
 
 	_, complaint := s.run(t, negative, "pause", "billing")
@@ -295,7 +285,7 @@ func TestAHeartbeatWithManyConsumers(t *testing.T) {
 		const consumers = 20
 
 		ib := db.New(t, inbox.WithConsumer(func(msg *message.Message) string { return strings.Repeat(`ü"😀\`, 20) + msg.UUID }))
-		handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
+		handle := ib.Middleware(succeed)
 
 		for i := range consumers {
 			_, err := handle(message.NewMessage(fmt.Sprint(i), nil))
@@ -317,7 +307,7 @@ func TestPausingAnUnknownConsumer(t *testing.T) {
 	t.Parallel()
 
 	s := newStation(t, testdb.Open(t, testdb.SQLite))
-	s.deliver(t, "e1")
+	s.bury(t, "e1")
 
 	for _, name := range []string{"Billing", "bilingg", "billing "} {
 		_, complaint := s.run(t, negative, "pause", name)

@@ -71,12 +71,11 @@ func (s *importTarget) skips(t *testing.T, id string) bool {
 func (s *importTarget) refuses(t *testing.T, code int, args []string, words ...string) {
 	t.Helper()
 
-	count := "SELECT count(*) FROM " + s.Table("inbox")
-	before := s.Int(t, count)
+	before := s.Count(t, "inbox")
 
 	_, complaint := s.run(t, code, args...)
 	requireLine(t, complaint, words...)
-	require.Equal(t, "records", s.Int(t, count), before)
+	require.Equal(t, "records", s.Count(t, "inbox"), before)
 }
 
 // imports requires an import to succeed without a warning.
@@ -187,7 +186,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 
 		for _, date := range []string{"2025-05-01 12:00:00.0001+00", "01.05.2025 12:00", "5/1/25", "May 1 2025", "1746100800"} {
 			out, _ := s.run(t, done, importing(writeFile(t, "event_id,processed_at\n"+importedUUID+","+date), "--dry-run")...)
-			requireHas(t, out, "1 ids are valid")
+			require.Contains(t, out, "1 ids are valid")
 		}
 
 		wide := writeFile(t, "id,event_id,consumer,status,payload,at\n1,a,billing,done,secret,2025-05-01 12:00:00+00\n2,b,billing,new,secret,")
@@ -196,7 +195,7 @@ func TestImportComparesWithTheService(t *testing.T) {
 		s.refuses(t, usage, billing, `["id" "status" "payload"]`)
 
 		out, _ := s.run(t, done, append(billing, "--where=status=done", "--ignore=id,payload")...)
-		requireHas(t, out, "stored:\n  a\n1 ids are valid")
+		require.Contains(t, out, "stored:\n  a\n1 ids are valid")
 
 		s.refuses(t, usage, importing(shared), "line 2", "consumer", "--where")
 		s.refuses(t, usage, importing(shared, "--where=handler=billing"), "no header")

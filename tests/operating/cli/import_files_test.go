@@ -82,6 +82,6 @@ func TestAnEndlessRowIsRefused(t *testing.T) {
 	object, row := `{"event_id":"a","payload":"`+line[:1<<20]+`"}`, "a,"+line[:1<<20]+"\n"
 	for _, text := range []string{strings.Repeat(object, 17), "event_id,payload\n" + strings.Repeat(row, 17)} {
 		out, _ := s.run(t, done, importing(writeFile(t, text), "--ignore=payload", "--dry-run")...)
-		requireHas(t, out, "17 ids are valid")
+		require.Contains(t, out, "17 ids are valid")
 	}
 }

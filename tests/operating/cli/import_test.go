@@ -14,7 +14,7 @@ func importing(args ...string) []string {
 
 func TestImport(t *testing.T) {
 	t.Parallel()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, "reads a query", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "reads a query", func(t *testing.T, db *testdb.DB) {
 		const query = "--query=SELECT 7 UNION ALL SELECT 123456789012345678"
 
 		s := newStation(t, db)
@@ -26,8 +26,7 @@ func TestImport(t *testing.T) {
 		out, _ = s.run(t, done, importing(query)...)
 		requireLine(t, out, "2 ids imported")
 
-		s.broken = false
-		s.deliver(t, "123456789012345678")
+		s.process(t, "123456789012345678")
 		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 
@@ -39,9 +38,7 @@ func TestImport(t *testing.T) {
 		s.run(t, done, importing("--query=SELECT padded FROM "+old)...)
 		s.run(t, done, importing("--query=SELECT exact FROM "+old)...)
 
-		s.broken = false
-		s.deliver(t, "a")
-		s.deliver(t, "b ")
+		s.process(t, "a", "b ")
 		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 
@@ -127,10 +124,10 @@ func TestImport(t *testing.T) {
 		}
 
 		out, _ = s.run(t, done, importing(writeFile(t, `[{"id":123456789012345678}]`), "--dry-run")...)
-		requireHas(t, out, "  123456789012345678\n")
+		require.Contains(t, out, "  123456789012345678\n")
 
 		_, warning := s.run(t, done, importing(writeFile(t, "order 1\nevent_id\na"))...)
-		requireHas(t, warning, "warning: skipped 1 line of text above the header")
+		require.Contains(t, warning, "warning: skipped 1 line of text above the header")
 
 		_, complaint := s.run(t, usage, importing(writeFile(t, "n,event\n1,a"), "--column=name")...)
 		requireLine(t, complaint, "no header", "name")

@@ -52,8 +52,7 @@ func TestKeyLists(t *testing.T) {
 		{args: "-", stdin: "\ufeff" + `{"key":"KEY1","event_id":"x"}` + "\r\n{\n  \"key\": \"KEY2\"\n}\n"}, // from --json and jq
 	} {
 		id1, id2 := fmt.Sprint("a", i), fmt.Sprint("b", i)
-		s.deliver(t, id1)
-		s.deliver(t, id2)
+		s.bury(t, id1, id2)
 
 		fill := strings.NewReplacer("KEY1", keyOf(id1), "KEY2", strings.ToUpper(keyOf(id2)), "ID1", id1, "ID2", id2).Replace
 		c := s.command(strings.Split("discard|"+fill(list.args), "|")...)
@@ -83,27 +82,27 @@ func TestEventIDsInPlaceOfKeys(t *testing.T) {
 	s := newStation(t, testdb.Open(t, anyEngine()))
 
 	for _, id := range []string{"8c0c2f4e-3a52-4d5b-9f0e-0e6a6f3e7f11", "0197a3c2-8f00-7000-8000-000000000001"} {
-		s.deliver(t, id)
+		s.bury(t, id)
 		testdb.Bury(t, s.ib, "mailer", "orders", errors.New("no mailbox"), message.NewMessage(id, nil))
 
 		_, complaint := s.run(t, usage, "discard", id)
-		requireHas(t, complaint, "ambiguous", keyOf(id), `"mailer"`)
+		require.Contains(t, complaint, "ambiguous", keyOf(id), `"mailer"`)
 		s.run(t, done, "discard", id, "--consumer=mailer")
 		s.run(t, done, "discard", id) // only one dead letter has the id now
 		require.Equal(t, "state", s.entry(t, id).State, inbox.StateProcessed)
 	}
 
 	prefix := strings.Repeat("x", 300)
-	s.deliver(t, prefix+"1")
+	s.bury(t, prefix+"1")
 	s.run(t, negative, "discard", prefix+"2")
 	s.run(t, done, "discard", prefix+"1")
 }
 
 func TestAServicesOwnDSN(t *testing.T) {
 	t.Parallel()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, "is accepted", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "is accepted", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 
 		dsns := []string{"\ufeff\"" + db.DSN + "\"\r\n"}
 
@@ -126,7 +125,7 @@ func TestAServicesOwnDSN(t *testing.T) {
 
 		for _, dsn := range dsns {
 			out, _ := s.run(t, done, "dead", "--dsn", dsn)
-			requireHas(t, out, keyOf("e1"))
+			require.Contains(t, out, keyOf("e1"))
 		}
 	})
 }
@@ -141,7 +140,7 @@ func TestPipedOutputIsInert(t *testing.T) {
 
 	for _, args := range [][]string{{"dead"}, {"show", keyOf(id), "--payload"}, {"dead", "--json"}} {
 		out, _ := s.run(t, done, args...)
-		requireHas(t, out, `e1\u202e`)
+		require.Contains(t, out, `e1\u202e`)
 
 		if strings.ContainsAny(out, "\u202e\x1b\u009b\r") || strings.Contains(out, "\nforged") {
 			t.Errorf("%v prints %q", args, out)
@@ -160,13 +159,9 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 	s.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond })
 
 	service := newStation(t, s.DB, inbox.WithRetention(40_000*24*time.Hour)) // so long that it keeps the old event
-	service.broken = false
-	service.deliver(t, "recent")
+	service.process(t, "recent")
 
-	ended := make(chan error, 1)
-	go func() { ended <- service.ib.Run(t.Context()) }()
-
-	t.Cleanup(func() { require.OK(t, <-ended) })
+	fixture.StartUpkeep(t, service.ib)
 	require.Eventually(t, "the retention is recorded", func() bool {
 		stats, err := s.ib.Stats(t.Context())
 
@@ -175,7 +170,7 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 
 	for _, args := range [][]string{{"purge"}, {"archive", "export", "file://" + t.TempDir()}} {
 		_, refusal := s.run(t, negative, append(args, "--older-than=30m")...)
-		requireHas(t, refusal, "30 minutes", "add --yes")
+		require.Contains(t, refusal, "30 minutes", "add --yes")
 		require.Equal(t, "rows after a script without --yes", s.Count(t, "inbox"), 2)
 	}
 
@@ -224,7 +219,7 @@ func TestKeepingForEverIsARetention(t *testing.T) {
 
 	for _, age := range []string{"0s", "30d"} {
 		_, refusal := s.run(t, negative, "purge", "--older-than", age)
-		requireHas(t, refusal, `consumer "billing", which keeps its events for ever`, "add --yes")
+		require.Contains(t, refusal, `consumer "billing", which keeps its events for ever`, "add --yes")
 	}
 
 	s.run(t, negative, "mark", "billing", "unknown", "retired")
@@ -240,5 +235,5 @@ func TestALimitAloneSelectsNothingToDiscard(t *testing.T) {
 	t.Parallel()
 
 	_, complaint := registered(t, "billing").run(t, usage, "discard", "--consumer=billing", "--limit=5", "--yes")
-	requireHas(t, complaint, "add --all")
+	require.Contains(t, complaint, "add --all")
 }

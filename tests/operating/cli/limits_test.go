@@ -85,13 +85,11 @@ func TestChecksAreRightBeyondTheirLimits(t *testing.T) {
 		s.pileUp(t, pile{count: 1, attempts: 1, received: 2002, due: 2101})
 
 		out, note := s.run(t, done, "stale")
-		requireHas(t, strings.Split(out, "\n")[1], "waiting")
+		require.Contains(t, strings.Split(out, "\n")[1], "waiting")
 		require.Equal(t, "delayed messages", strings.Count(out, "received"), 999)
 		requireLine(t, note, "there may be more")
 
-		if strings.Contains(s.page(t, "events?state=waiting"), "No event is in this state") {
-			t.Error("the console denies the waiting event")
-		}
+		require.Lacks(t, s.page(t, "events?state=waiting"), "No event is in this state")
 
 		s.run(t, negative, "status", "--fail-if-stale=10m")
 	})

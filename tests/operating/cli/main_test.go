@@ -71,8 +71,7 @@ const (
 // station is a service with dead letters, and the program's options to reach it.
 type station struct {
 	*testdb.DB
-	ib     *inbox.Inbox
-	broken bool
+	ib *inbox.Inbox
 }
 
 func newStation(t testing.TB, db *testdb.DB, opts ...inbox.Option) *station {
@@ -81,40 +80,70 @@ func newStation(t testing.TB, db *testdb.DB, opts ...inbox.Option) *station {
 	return &station{DB: db, ib: db.New(t, append([]inbox.Option{
 		fixture.Consumer("billing"),
 		fixture.Source("orders"),
-	}, opts...)...), broken: true}
+	}, opts...)...)}
 }
 
-func (s *station) deliver(t testing.TB, id string) {
+func newOrder(id string) *message.Message {
+	return message.NewMessage(id, []byte("secret payload of "+id))
+}
+
+func succeed(*message.Message) ([]*message.Message, error) { return nil, nil }
+
+// bury makes dead letters of events.
+func (s *station) bury(t testing.TB, ids ...string) {
 	t.Helper()
 
-	msg := message.NewMessage(id, []byte("secret payload of "+id))
-
-	if s.broken {
-		testdb.Bury(t, s.ib, "billing", "orders", errors.New("no such customer"), msg)
-
-		return
+	for _, id := range ids {
+		testdb.Bury(t, s.ib, "billing", "orders", errors.New("no such customer"), newOrder(id))
 	}
+}
 
-	_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
-	require.OK(t, err)
+// process delivers events to a handler that succeeds.
+func (s *station) process(t testing.TB, ids ...string) {
+	t.Helper()
+
+	for _, id := range ids {
+		_, err := s.ib.Middleware(succeed)(newOrder(id))
+		require.OK(t, err)
+	}
 }
 
 // work handles one stored message, which must be due or become so.
 func (s *station) work(t testing.TB) {
 	t.Helper()
 
-	sub, err := s.ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil))
-	require.OK(t, err)
-
-	stored, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	stored, stop := fixture.Subscribe(t, s.ib, gochannel.NewGoChannel(gochannel.Config{}, nil))
+	defer stop()
 
 	msg := <-stored
-	_, err = s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
+	_, err := s.ib.Middleware(succeed)(msg)
 	require.OK(t, err)
 	msg.Ack()
-	require.OK(t, sub.Close())
 }
+
+// entry returns what is on record about an event of billing.
+func (s *station) entry(t testing.TB, id string) inbox.Entry {
+	t.Helper()
+
+	return s.entryOf(t, keyIn("billing", id))
+}
+
+// entryOf returns the zero value for an unknown key.
+func (s *station) entryOf(t testing.TB, key inbox.Key) (found inbox.Entry) {
+	t.Helper()
+
+	for _, e := range testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{key}}) {
+		found = e
+	}
+
+	return found
+}
+
+func keyIn(consumer, id string) inbox.Key {
+	return inbox.KeyOf(inbox.Event{Consumer: consumer, Source: "orders", ID: id})
+}
+
+func keyOf(id string) string { return keyIn("billing", id).String() }
 
 func (s *station) dsn() string {
 	if s.Engine.Dialect == inbox.SQLite {
@@ -187,11 +216,7 @@ func requireLine(t testing.TB, text string, words ...string) {
 		t.Errorf("%q says more than once who speaks", text)
 	}
 
-	for _, word := range words {
-		if !strings.Contains(text, word) {
-			t.Errorf("%q does not have %q", text, word)
-		}
-	}
+	require.Contains(t, text, words...)
 }
 
 // The engines of the tests. The command line connects to PostgreSQL through pgx.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +19,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -31,7 +31,6 @@ func startMiddlewareAlone(t *testing.T, db *testdb.DB) (s *station, stop func())
 	})
 
 	s = newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
-	s.broken = false
 
 	return s, fixture.StartUpkeep(t, s.ib)
 }
@@ -45,7 +44,7 @@ func (s *station) failUntilStalled(t *testing.T, id string, h message.HandlerFun
 	require.Eventually(t, "the event is reported", func() bool {
 		_, err := middleware.Recoverer(s.ib.Middleware(h))(message.NewMessage(id, nil))
 		require.Equal(t, "it fails", err != nil, true)
-		s.deliver(t, watermill.NewUUID())
+		s.process(t, watermill.NewUUID())
 
 		processes, err := s.ib.Processes(t.Context())
 		require.OK(t, err)
@@ -54,7 +53,7 @@ func (s *station) failUntilStalled(t *testing.T, id string, h message.HandlerFun
 			return e.EventID == id && e.Failures > 1 && e.FailingFor > 10*time.Millisecond
 		})
 	})
-	s.deliver(t, watermill.NewUUID()) // so the consumer does not fail every attempt
+	s.process(t, watermill.NewUUID()) // so the consumer does not fail every attempt
 }
 
 func TestAnEventThatKeepsFailing(t *testing.T) {
@@ -66,15 +65,14 @@ func TestAnEventThatKeepsFailing(t *testing.T) {
 
 		s.awaitStatus(t, "10ms", negative, `"billing" is failing`, `keeps failing on event "e1"`, "card <declined>")
 		s.awaitStatus(t, "1h", done, `failing: event "e1" of "billing"`, "card <declined>")
-		requireHas(t, s.page(t, "processes"), ">e1</a>", "card &lt;declined&gt;")
+		require.Contains(t, s.page(t, "processes"), ">e1</a>", "card &lt;declined&gt;")
 
 		out, _ := s.run(t, done, "status", "--json")
-		requireHas(t, out, `"failing":[{"consumer":"billing","source":"orders","event_id":"e1","failures":`, `"expected":true`)
+		require.Contains(t, out, `"failing":[{"consumer":"billing","source":"orders","event_id":"e1","failures":`, `"expected":true`)
 
 		other := newStation(t, db)
-		other.broken = false
-		other.deliver(t, "e1")
-		requireLacks(t, s.awaitStatus(t, "10ms", done), "declined")
+		other.process(t, "e1")
+		require.Lacks(t, s.awaitStatus(t, "10ms", done), "declined")
 	})
 
 	t.Run("is a stall if its handler panics, until it is skipped", func(t *testing.T) {
@@ -84,9 +82,7 @@ func TestAnEventThatKeepsFailing(t *testing.T) {
 		s.failUntilStalled(t, "e1", func(*message.Message) ([]*message.Message, error) { panic("no card") })
 		s.awaitStatus(t, "10ms", negative, `keeps failing on event "e1"`)
 
-		skip := func(*message.Message) ([]*message.Message, error) { return nil, inbox.ErrSkip }
-		_, err := s.ib.Middleware(skip)(message.NewMessage("e1", nil))
-		require.OK(t, err)
+		s.handle(t, "e1", func(*message.Message) ([]*message.Message, error) { return nil, inbox.ErrSkip })
 		s.awaitStatus(t, "10ms", done)
 	})
 
@@ -107,34 +103,25 @@ func TestTheConsoleFindsAnEventThatFailsUnderTheMiddleware(t *testing.T) {
 
 	for _, query := range []string{"error=DECLINED", "consumer=billing", "state=unprocessed"} {
 		page := s.page(t, "search?"+query)
-		requireHas(t, page, ">e1</a>", "card &lt;declined&gt;")
-		requireLacks(t, page, "No event matches")
+		require.Contains(t, page, ">e1</a>", "card &lt;declined&gt;")
+		require.Lacks(t, page, "No event matches")
 	}
 
 	for _, query := range []string{"error=timeout", "consumer=mailer", "state=dead"} {
-		requireHas(t, s.page(t, "search?"+query), "No event matches")
+		require.Contains(t, s.page(t, "search?"+query), "No event matches")
 	}
 
-	pages, err := console.New(s.ib, console.WithAuthorizeErase(func(*http.Request) bool { return true }))
-	require.OK(t, err)
-
+	pages := s.pages(t, console.WithAuthorizeErase(anybody))
 	search := func(text string) string {
-		response := httptest.NewRecorder()
-		pages.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/search?payload="+text, nil))
-
-		return response.Body.String()
+		return send(pages, http.MethodGet, "/search?payload="+text, "").Body.String()
 	}
 
-	requireHas(t, search("timeout"), "No event matches")
-	requireHas(t, search("declined"), ">e1</a>", `name="keys" value="`+keyOf("e1"))
+	require.Contains(t, search("timeout"), "No event matches")
+	require.Contains(t, search("declined"), ">e1</a>", `name="keys" value="`+keyOf("e1"))
 
-	erasure := httptest.NewRequest(http.MethodPost, "/erase", strings.NewReader(keysField(search("declined"))))
-	erasure.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-
-	response := httptest.NewRecorder()
-	pages.ServeHTTP(response, erasure)
-	requireHas(t, response.Header().Get("Location"), "erased=1")
-	requireHas(t, search("declined"), "No event matches")
+	response := send(pages, http.MethodPost, "/erase", keysField(search("declined")))
+	require.Contains(t, response.Header().Get("Location"), "erased=1")
+	require.Contains(t, search("declined"), "No event matches")
 }
 
 func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
@@ -154,20 +141,19 @@ func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
 
 		_, complaint := s.run(t, negative, "show", "e1")
 		requireLine(t, complaint, `"billing" has failed on it`, "failures: 1,", "poison queue", "card <declined>")
-		requireHas(t, s.page(t, "event?id=e1"), "has failed on it", "card &lt;declined&gt;", "The event has arrived")
-		requireHas(t, s.page(t, "event?id=e1"), ">e1</h1>")
-		requireLacks(t, s.page(t, "event?id=e1"), "Not on record")
+		require.Contains(t, s.page(t, "event?id=e1"), "has failed on it", "card &lt;declined&gt;", "The event has arrived")
+		require.Contains(t, s.page(t, "event?id=e1"), ">e1</h1>")
+		require.Lacks(t, s.page(t, "event?id=e1"), "Not on record")
 
 		_, complaint = s.run(t, negative, "show", "e1", "--consumer", "mailer")
 		requireLine(t, complaint, "has not arrived, is being handled", "poison queue")
-		requireHas(t, s.page(t, "event?id=e2"), "has not arrived, is being handled")
+		require.Contains(t, s.page(t, "event?id=e2"), "has not arrived, is being handled")
 
 		mailer := newStation(t, s.DB, fixture.Consumer("mailer"))
-		mailer.broken = false
-		mailer.deliver(t, "e1")
+		mailer.process(t, "e1")
 
 		out, complaint := s.run(t, done, "show", "e1")
-		requireHas(t, out, "mailer", "processed")
+		require.Contains(t, out, "mailer", "processed")
 		requireLine(t, complaint, `note: "billing" has failed on it`)
 	})
 
@@ -178,22 +164,19 @@ func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
 		hanging, release := context.WithCancel(t.Context())
 		defer release()
 
-		handled := make(chan error, 1)
-
-		go func() {
-			_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+		handled := running.Go(func() error {
+			return fixture.Handle(s.ib, message.NewMessage("e1", nil), func(context.Context) error {
 				<-hanging.Done()
 
-				return nil, nil
-			})(message.NewMessage("e1", nil))
-			handled <- err
-		}()
+				return nil
+			})
+		})
 
 		s.awaitStatus(t, "1ms", negative, `has been handling event "e1"`)
 
 		_, complaint := s.run(t, negative, "show", "e1")
 		requireLine(t, complaint, `"billing" has been handling it for`)
-		requireHas(t, s.page(t, "event?id=e1"), "has been handling it for")
+		require.Contains(t, s.page(t, "event?id=e1"), "has been handling it for")
 
 		release()
 		require.OK(t, require.Await(t, "the commit", handled))
@@ -208,45 +191,35 @@ func TestPausingTheMiddlewareAlone(t *testing.T) {
 
 	s, stop := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
 
-	pages, err := console.New(s.ib, console.WithAuthorize(func(*http.Request) bool { return true }))
-	require.OK(t, err)
-
+	pages := s.pages(t, console.WithAuthorize(anybody))
 	request := func(method, path string, wantStatus int) string {
-		r := httptest.NewRequest(method, path, strings.NewReader("consumer=billing"))
-		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-
-		response := httptest.NewRecorder()
-		pages.ServeHTTP(response, r)
+		response := send(pages, method, path, "consumer=billing")
 		require.Equal(t, "status of "+path, response.Code, wantStatus)
 
 		return response.Body.String()
 	}
 
 	s.run(t, done, "pause", "billing") // no process has reported the consumer yet
-	s.deliver(t, "e1")
-	requireLacks(t, s.awaitStatus(t, "1h", done, "billing keeps running", "AddHandler"), "is paused")
-	requireHas(t, request(http.MethodGet, "/", http.StatusOK), ">pause ignored<", "Resume billing")
+	s.process(t, "e1")
+	require.Lacks(t, s.awaitStatus(t, "1h", done, "billing keeps running", "AddHandler"), "is paused")
+	require.Contains(t, request(http.MethodGet, "/", http.StatusOK), ">pause ignored<", "Resume billing")
 
 	out, _ := s.run(t, done, "status", "--json")
-	requireHas(t, out, `"pause_ignored":["billing"]`)
+	require.Contains(t, out, `"pause_ignored":["billing"]`)
 	s.run(t, done, "resume", "billing")
 
 	require.ErrorIs(t, s.ib.Pause(t.Context(), "billing"), inbox.ErrNotPausable)
 
 	_, complaint := s.run(t, negative, "pause", "billing")
 	requireLine(t, complaint, "cannot be paused", "AddHandler")
-	requireHas(t, request(http.MethodPost, "/pause", http.StatusConflict), "AddHandler")
-	requireLacks(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing", "Resume billing")
+	require.Contains(t, request(http.MethodPost, "/pause", http.StatusConflict), "AddHandler")
+	require.Lacks(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing", "Resume billing")
 
 	// During a rollout of AddHandler, the pause stops the new processes.
 	upgraded := newStation(t, s.DB)
 	fixture.StartUpkeep(t, upgraded.ib)
 
-	sub, err := upgraded.ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil))
-	require.OK(t, err)
-
-	_, err = sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	_, unsubscribe := fixture.Subscribe(t, upgraded.ib, gochannel.NewGoChannel(gochannel.Config{}, nil))
 	require.Eventually(t, "the console offers the pause", func() bool {
 		return strings.Contains(request(http.MethodGet, "/", http.StatusOK), "Pause billing")
 	})
@@ -254,7 +227,7 @@ func TestPausingTheMiddlewareAlone(t *testing.T) {
 
 	_, complaint = s.run(t, done, "pause", "billing")
 	requireLine(t, complaint, "warning", "ignore the pause")
-	require.OK(t, sub.Close())
+	unsubscribe()
 
 	stop()
 	s.awaitStatus(t, "1h", done, "billing unready ")

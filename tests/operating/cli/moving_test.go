@@ -33,7 +33,7 @@ type movingService struct {
 	broker *gochannel.GoChannel // delivers everything again to each new subscriber
 	places map[string]*testdb.DB
 	stay   string
-	stop   func(t testing.TB)
+	stop   func()
 
 	mu      sync.Mutex
 	events  map[string][]string // by payload, in the order in which they were stored
@@ -45,8 +45,7 @@ type movingService struct {
 func withMovingService(t testing.TB, db *testdb.DB) *scene {
 	t.Helper()
 
-	dsn, err := servers.FromEnv("mariadb")
-	require.OK(t, err)
+	dsn := servers.Addr(t, "mariadb")
 
 	other := testdb.Reopen(t, testdb.MySQL, dsn, db.Schema) // inbox migrate creates it
 	t.Cleanup(func() { other.Exec(t, "DROP DATABASE IF EXISTS "+other.Schema) })
@@ -71,17 +70,15 @@ func withMovingService(t testing.TB, db *testdb.DB) *scene {
 // movesTo has the commands copy to another database, while events arrive until the service is stopped.
 func (m *movingService) movesTo(s *scene, other *testdb.DB) {
 	s.moved = other.DSN
-	published := make(chan error, 1)
+	published := running.Go(func() error { return m.publish(first, second, third) })
 
 	s.meanwhile = func(t testing.TB) {
 		t.Helper()
 
 		require.OK(t, <-published)
 		m.awaitHandled(t)
-		m.stop(t)
+		m.stop()
 	}
-
-	go func() { published <- m.publish(first, second, third) }()
 }
 
 // publish publishes events with these payloads, one after another.
@@ -110,7 +107,8 @@ func (m *movingService) start(t testing.TB, stay string) {
 	db := m.places[stay]
 	m.stay = stay
 
-	sub, err := newStation(t, db).ib.Subscriber("billing", remaining{m.broker}, inbox.WithOrderingKey(func(msg *message.Message) string {
+	broker := running.SubscriberFunc(m.broker.Subscribe) // outlives its subscribers
+	sub, err := newStation(t, db).ib.Subscriber("billing", broker, inbox.WithOrderingKey(func(msg *message.Message) string {
 		return string(msg.Payload)
 	}))
 	require.OK(t, err)
@@ -118,22 +116,8 @@ func (m *movingService) start(t testing.TB, stay string) {
 	router := running.NewRouter(t)
 	router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error { return m.handle(db, msg) })
 
-	stopped := make(chan error, 1)
-	go func() { stopped <- router.Run(context.Background()) }()
-
-	require.Await(t, "the router to run", router.Running())
-
-	m.stop = func(t testing.TB) {
-		t.Helper()
-		require.OK(t, router.Close())
-		require.OK(t, <-stopped)
-	}
+	m.stop = running.Run(t, router)
 }
-
-// remaining is a broker that outlives its subscribers.
-type remaining struct{ message.Subscriber }
-
-func (remaining) Close() error { return nil }
 
 func (m *movingService) handle(db *testdb.DB, msg *message.Message) error {
 	_, err := inbox.Once(msg.Context(), "call", func(context.Context) ([]byte, error) {
@@ -230,7 +214,7 @@ func requireMovedAndBack(t testing.TB, s *scene) {
 	require.Equal(t, "paused", stats.Paused, []string{"mailer"})
 
 	require.Equal(t, "dead letters", len(testdb.Dead(t, ib)), len(m.events[never]))
-	m.stop(t)
+	m.stop()
 
 	effects := db.Effects(t)
 	for event, n := range other.Effects(t) {
@@ -251,7 +235,7 @@ func TestCopyThatIsRefused(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "says why in one line, and changes nothing", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 
 		other := &station{DB: testdb.Open(t, testdb.SQLite)}
 		other.Exec(t, "CREATE TABLE others (id integer)") // which makes the file
@@ -280,7 +264,7 @@ func TestCopyThatIsRefused(t *testing.T) {
 		refused(failed, other.dsn(), "the new database", "inbox_upkeep", "is not an inbox's")
 		other.Exec(t, "DROP TABLE inbox_upkeep")
 
-		newStation(t, other.DB).deliver(t, "e2")
+		newStation(t, other.DB).bury(t, "e2")
 		refused(failed, other.dsn(), "unfinished events")
 	})
 }

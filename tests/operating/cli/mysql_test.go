@@ -17,8 +17,7 @@ func TestMySQL(t *testing.T) {
 	for name, url := range map[string]string{"the DSN of the driver": "$1@tcp($2)/$3", "a URL": "mysql://$1@$2/$3"} {
 		testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "is found by "+name, func(t *testing.T, db *testdb.DB) {
 			s := newStation(t, db)
-			s.deliver(t, "e1")
-			s.deliver(t, "e2")
+			s.bury(t, "e1", "e2")
 
 			dsn := regexp.MustCompile(`(.*)@tcp\((.*)\)/(.*)\?.*`).ReplaceAllString(db.DSN, url)
 			run := func(wantCode int, args ...string) string {
@@ -29,18 +28,18 @@ func TestMySQL(t *testing.T) {
 				return out + complaint
 			}
 
-			requireHas(t, run(done, "dead"), "e1", "e2", "no such customer")
-			requireHas(t, run(done, "show", "e1", "--scan"), "no such customer")
-			requireHas(t, run(done, "requeue", "--all", "--yes"), "2")
+			require.Contains(t, run(done, "dead"), "e1", "e2", "no such customer")
+			require.Contains(t, run(done, "show", "e1", "--scan"), "no such customer")
+			require.Contains(t, run(done, "requeue", "--all", "--yes"), "2")
 			s.work(t)
-			requireHas(t, run(done, "status"), "billing   1 ")
-			requireHas(t, run(done, "purge", "--older-than=0s", "--yes"), "1")
-			requireHas(t, run(done, "migrate"), "nothing to do")
-			requireHas(t, run(done, "bench", "--duration=20ms"), "duplicates")
+			require.Contains(t, run(done, "status"), "billing   1 ")
+			require.Contains(t, run(done, "purge", "--older-than=0s", "--yes"), "1")
+			require.Contains(t, run(done, "migrate"), "nothing to do")
+			require.Contains(t, run(done, "bench", "--duration=20ms"), "duplicates")
 
 			dsn = strings.Replace(dsn, "root@", "root:top-secret@", 1)
 			complaint := run(failed, "status")
-			requireHas(t, complaint, "denied")
+			require.Contains(t, complaint, "denied")
 			require.Equal(t, "it tells the password", strings.Contains(complaint, "top-secret"), false)
 		})
 	}

@@ -20,15 +20,14 @@ func TestTheLinkToAPoisonedEventOutlastsItsReport(t *testing.T) {
 	const absent = "has no record of it"
 
 	s := newStation(t, testdb.Open(t, testdb.SQLite), fixture.Consumer("mailer"))
-	s.broken = false
-	s.deliver(t, "e1")
+	s.process(t, "e1")
 
 	for _, query := range []string{"consumer=billing", "consumer=billing&source=orders", "consumer=mailer&source=refunds"} {
-		requireHas(t, s.page(t, "event?id=e1&"+query), absent, "poison queue")
+		require.Contains(t, s.page(t, "event?id=e1&"+query), absent, "poison queue")
 	}
 
 	for _, query := range []string{"", "consumer=mailer", "consumer=mailer&source=orders"} {
-		requireLacks(t, s.page(t, "event?id=e1&"+query), absent)
+		require.Lacks(t, s.page(t, "event?id=e1&"+query), absent)
 	}
 }
 
@@ -41,15 +40,8 @@ func (s *station) startPoisoning(t testing.TB) (nextCopy func() *message.Message
 	copies, err := topics.Subscribe(t.Context(), "poison")
 	require.OK(t, err)
 
-	events, err := s.ib.Publisher("events", topics)
-	require.OK(t, err)
-
-	orders, router := running.NewBroker(), running.NewRouter(t)
-	_, err = s.ib.AddConsumerHandler(router, "billing", "orders", orders, fixture.WithoutOutputs(decline),
-		inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(events, "poison"))
-	require.OK(t, err)
-
-	running.Run(t, router)
+	events := fixture.NewPublisher(t, s.ib, "events", topics)
+	orders := fixture.Serve(t, s.ib, fixture.WithoutOutputs(decline), inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(events, "poison"))
 	orders.Deliver(t, message.NewMessage("e1", []byte("order")))
 
 	return func() *message.Message {
@@ -65,17 +57,17 @@ func TestADeadLetterWithAPoisonCopy(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "says so wherever it can be requeued", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e2")
-		requireLacks(t, s.page(t, "dead")+s.page(t, "event?id=e2"), "poison")
+		s.bury(t, "e2")
+		require.Lacks(t, s.page(t, "dead")+s.page(t, "event?id=e2"), "poison")
 
 		s.startPoisoning(t)()
 		require.Eventually(t, "the copy's record is deleted", func() bool { return db.Count(t, "inbox") == 2 })
 
 		groups := s.page(t, "dead")
-		requireHas(t, groups, "copied for the poison topic")
+		require.Contains(t, groups, "copied for the poison topic")
 
 		for _, path := range []string{"event?id=e1", "search?error=declined", regexp.MustCompile(`dead\?group=\w+`).FindString(groups)} {
-			requireHas(t, s.page(t, path), "A poison copy has gone out")
+			require.Contains(t, s.page(t, path), "A poison copy has gone out")
 		}
 
 		_, complaint := s.run(t, done, "show", "e1")

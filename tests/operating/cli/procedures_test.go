@@ -42,6 +42,19 @@ func (s *station) serve(t testing.TB, h message.NoPublishHandlerFunc, opts ...in
 	return broker, running.Run(t, router)
 }
 
+// serveUnderMiddleware runs a handler as the README's diff does, with Inbox.Plugin and the middleware alone.
+func (s *station) serveUnderMiddleware(t testing.TB, h message.NoPublishHandlerFunc) running.Broker {
+	t.Helper()
+
+	broker, router := running.NewBroker(), running.NewRouter(t)
+	router.AddPlugin(s.ib.Plugin)
+	router.AddMiddleware(s.ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", broker, h)
+	running.Run(t, router)
+
+	return broker
+}
+
 // charge writes the message's UUID as its effect.
 func (s *station) charge(msg *message.Message) error {
 	return s.WriteEffectInTx(msg.Context(), msg.UUID)
@@ -63,8 +76,7 @@ func TestRemovingTheInbox(t *testing.T) {
 		db.SetTiming(t, reactSoon)
 
 		s := newStation(t, db)
-		s.deliver(t, "dead")
-		s.deliver(t, "unwanted")
+		s.bury(t, "dead", "unwanted")
 
 		invoicing := fixture.NewInvoicing(t, s.ib)
 		invoicing.LeaveUnsent(t, "paid")
@@ -79,7 +91,7 @@ func TestRemovingTheInbox(t *testing.T) {
 		s.run(t, done, "discard", keyOf("unwanted"))
 
 		listed, _ := s.run(t, done, "stale", "--older-than", "0s")
-		requireHas(t, listed, keyOf("delayed"))
+		require.Contains(t, listed, keyOf("delayed"))
 		s.run(t, done, "retry", keyOf("delayed"))
 		invoicing.Down.Store(false)
 
@@ -110,7 +122,7 @@ func TestSplittingASharedTable(t *testing.T) {
 
 	testdb.ForEach(t, pgxAndSQLite, "leaves a dead letter in both tables, unless it is drained", func(t *testing.T, db *testdb.DB) {
 		shared := newStation(t, db)
-		shared.deliver(t, "e1")
+		shared.bury(t, "e1")
 
 		early := newStation(t, testdb.Open(t, db.Engine), fixture.Consumer("mailer"))
 		shared.copyInto(t, early, "--stopped")
@@ -131,8 +143,7 @@ func TestChangingEventsDuringACopy(t *testing.T) {
 	testdb.ForEach(t, pgxAndSQLite, "reaches the new database only after the second copy", func(t *testing.T, db *testdb.DB) {
 		old := newSender(t, db)
 		old.fail(t, "discarded", "erased")
-		old.broken = false
-		old.deliver(t, "forgotten")
+		old.process(t, "forgotten")
 
 		change := func(s *station) {
 			s.run(t, done, "discard", "discarded")
@@ -163,11 +174,11 @@ func TestCompletingAnErasure(t *testing.T) {
 		s.run(t, negative, "search", `"ann@example.com"`)
 
 		out, _ := s.run(t, done, "search", "ann@example.com")
-		requireHas(t, out, keyOf("ann"), keyOf("joann"))
+		require.Contains(t, out, keyOf("ann"), keyOf("joann"))
 
 		s.run(t, done, "erase", keyOf("ann"), "--yes")
-		requireLacks(t, s.dump(t), "<ann@")
-		requireHas(t, s.dump(t), "joann@")
+		require.Lacks(t, s.dump(t), "<ann@")
+		require.Contains(t, s.dump(t), "joann@")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "fails if the poisoned message is kept and returns", func(t *testing.T, db *testdb.DB) {
@@ -175,10 +186,10 @@ func TestCompletingAnErasure(t *testing.T) {
 		s.poison(t, "deleted", "charge", "receipt for Ann")
 		s.poison(t, "kept", "charge", "receipt for Bob")
 		s.run(t, done, "erase", keyOf("deleted"), keyOf("kept"), "--yes")
-		requireLacks(t, s.dump(t), "receipt for")
+		require.Lacks(t, s.dump(t), "receipt for")
 
 		s.poison(t, "kept", "charge", "receipt for Bob")
-		requireHas(t, s.dump(t), "receipt for Bob")
+		require.Contains(t, s.dump(t), "receipt for Bob")
 	})
 
 	testdb.ForEach(t, pgxAndSQLite, "spares a collision letter that was requeued first", func(t *testing.T, db *testdb.DB) {
@@ -218,7 +229,7 @@ func TestAnEventThatIsTooOld(t *testing.T) {
 		broker.DeliverIDs(t, "purged", "late")
 
 		for _, letter := range testdb.AwaitDead(t, s.ib, 2) {
-			requireHas(t, letter.LastError, "event is too old and not on record")
+			require.Contains(t, letter.LastError, "event is too old and not on record")
 
 			command := "discard"
 			if db.Effects(t)[letter.Event.ID] == 0 {
@@ -244,7 +255,7 @@ func TestRenamingTheTablesByHandBreaksListingsOnSQLite(t *testing.T) {
 	}
 
 	_, complaint := run(t, exec.Command(binary, "dead", "--dsn", s.dsn(), "--table=new_inbox"), failed)
-	requireHas(t, complaint, "no such index")
+	require.Contains(t, complaint, "no such index")
 }
 
 func TestLengtheningTheRetention(t *testing.T) {
@@ -255,7 +266,7 @@ func TestLengtheningTheRetention(t *testing.T) {
 	for retention, kept := range map[time.Duration]int{day: 0, 30 * day: 1} {
 		testdb.ForEach(t, pgxAndSQLite, "decides about a late redelivery at "+retention.String(), func(t *testing.T, db *testdb.DB) {
 			s := withOldEvent(t, db)
-			s.deliver(t, "late")
+			s.process(t, "late")
 
 			lastWeek := time.Now().Add(-7 * day).Format("'2006-01-02'")
 			s.Exec(t, "UPDATE "+s.Table("inbox")+" SET processed_at = "+lastWeek+", received_at = "+lastWeek+" WHERE event_id = 'late'")

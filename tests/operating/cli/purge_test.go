@@ -1,7 +1,6 @@
 package cli_test
 
 import (
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -19,15 +18,12 @@ func TestPurge(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, pgxAndSQLite, "archives what leaves, and finds it there", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.broken = false
 
-		for i := range 3 {
-			s.deliver(t, fmt.Sprint("e", i))
-		}
+		s.process(t, "e0", "e1", "e2")
 
 		bucket := "file://" + t.TempDir()
 		out, _ := s.run(t, done, "purge", "--older-than=1h", "--yes")
-		requireHas(t, out, "0 purged")
+		require.Contains(t, out, "0 purged")
 		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes")
 		require.Equal(t, "rows", s.Count(t, "inbox"), 0)
 
@@ -41,7 +37,7 @@ func TestPurge(t *testing.T) {
 		_, complaint = s.run(t, usage, "archive", "export", "file:///no/such/folder", "--older-than=0s")
 		requireLine(t, complaint, "/no/such/folder")
 
-		s.deliver(t, "e9")
+		s.process(t, "e9")
 		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes", "--prefix=prod/billing")
 		_, complaint = s.run(t, negative, "archive", "search", bucket, "--id=e9")
 		requireLine(t, complaint, "--prefix")
@@ -60,12 +56,11 @@ func TestPartitions(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "are listed", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, inbox.WithPartitioning(24*time.Hour))
-		s.broken = false
-		s.deliver(t, "e1")
+		s.process(t, "e1")
 
 		out, _ := s.run(t, done, "partitions")
-		requireHas(t, out, "empty")
-		requireHas(t, out, "inbox_p_default")
+		require.Contains(t, out, "empty")
+		require.Contains(t, out, "inbox_p_default")
 		require.Equal(t, "what is said about the default partition", strings.Contains(out[strings.Index(out, "inbox_p_default"):], "empty"), false)
 		out, _ = s.run(t, done, "partitions", "--json")
 		require.Equal(t, "fields", slices.Sorted(maps.Keys(object(t, strings.SplitAfter(out, "\n")[0]))), []string{
@@ -82,14 +77,10 @@ func TestTheArchiveFindsLongAndUnprintableIDs(t *testing.T) {
 	t.Parallel()
 
 	s := newStation(t, testdb.Open(t, testdb.SQLite))
-	s.broken = false
 
 	long := strings.Repeat("x", 300)
 	ids := []string{long + "1", long + "2", "order\u00a017"}
-
-	for _, id := range ids {
-		s.deliver(t, id)
-	}
+	s.process(t, ids...)
 
 	bucket := "file://" + t.TempDir()
 	s.run(t, done, "archive", "export", bucket, "--older-than=0s", "--yes")

@@ -41,6 +41,6 @@ func TestTheSuggestedMarkIsQuoted(t *testing.T) {
 	s.awaitStatus(t, "1ms", negative, command)
 
 	findings, _ := s.run(t, negative, "doctor")
-	requireHas(t, findings, command)
-	requireHas(t, (&scene{station: s}).shell(t, command), "marked")
+	require.Contains(t, findings, command)
+	require.Contains(t, (&scene{station: s}).shell(t, command), "marked")
 }

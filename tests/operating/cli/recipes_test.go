@@ -105,7 +105,7 @@ var recipes = map[string]recipe{
 		told: []string{"wait to be published", "KEY", "to topic invoices of publisher events"},
 		after: func(t testing.TB, s *scene) {
 			t.Helper()
-			requireHas(t, s.shell(t, "inbox discard KEY"), "1 discarded")
+			require.Contains(t, s.shell(t, "inbox discard KEY"), "1 discarded")
 		},
 	},
 	"InboxConsumerPaused": {
@@ -152,8 +152,8 @@ var recipes = map[string]recipe{
 		told: []string{"unprocessed", keyOf("e2"), "no such customer"},
 		after: func(t testing.TB, s *scene) {
 			t.Helper()
-			requireHas(t, s.shell(t, "inbox discard KEY"), "1 discarded")
-			requireHas(t, s.shell(t, "inbox cancel "+keyOf("e2")), "1 cancelled")
+			require.Contains(t, s.shell(t, "inbox discard KEY"), "1 discarded")
+			require.Contains(t, s.shell(t, "inbox cancel "+keyOf("e2")), "1 cancelled")
 
 			recent := "SELECT count(*) FROM " + s.Inbox() + " WHERE processed_at > now() - interval '1 hour'"
 			require.Equal(t, "events whose retention begins now", s.Int(t, recent), 2)
@@ -165,7 +165,7 @@ var recipes = map[string]recipe{
 		archived: func(t testing.TB, s *scene) {
 			t.Helper()
 			s.run(t, done, "archive", "export", s.bucket, "--older-than=1h", "--yes")
-			s.deliver(t, "e1")
+			s.process(t, "e1")
 		},
 		told: []string{"state         processed", "KEY"},
 	},
@@ -208,7 +208,7 @@ func withDeadLetters(t testing.TB, db *testdb.DB, opts ...inbox.Option) *scene {
 	t.Helper()
 
 	s := &scene{station: newStation(t, db, opts...), key: keyOf("e1")}
-	s.deliver(t, "e1")
+	s.bury(t, "e1")
 
 	return s
 }
@@ -218,8 +218,7 @@ func withOldEvent(t testing.TB, db *testdb.DB) *scene {
 	t.Helper()
 
 	s := withNothing(t, db)
-	s.broken = false
-	s.deliver(t, "e1")
+	s.process(t, "e1")
 	s.Exec(t, "UPDATE "+s.Table("inbox")+" SET processed_at = '2001-01-01', received_at = '2001-01-01'")
 
 	return s
@@ -238,12 +237,9 @@ func (s *scene) store(t testing.TB, id string) {
 	t.Helper()
 
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
-	sub, err := s.ib.Subscriber("billing", channel, inbox.WithMaxAttempts(1))
-	require.OK(t, err)
-	_, err = sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	_, stop := fixture.Subscribe(t, s.ib, channel, inbox.WithMaxAttempts(1))
 	running.Publish(t, channel, "orders", message.NewMessage(id, nil))
-	require.OK(t, sub.Close())
+	stop()
 	s.Exec(t, "UPDATE "+s.Table("inbox")+" SET received_at = '2001-01-01' WHERE processed_at IS NULL AND event_id = '"+id+"'")
 }
 
@@ -273,12 +269,10 @@ func withHandler(t testing.TB, db *testdb.DB, letters int, opts ...inbox.Subscri
 	running.Run(t, router)
 
 	for i := range letters {
-		id := fmt.Sprint("e", i+1)
-		require.OK(t, channel.Publish("orders", message.NewMessage(id, []byte("secret payload of "+id))))
+		require.OK(t, channel.Publish("orders", newOrder(fmt.Sprint("e", i+1))))
 	}
 
-	dead := "SELECT count(*) FROM " + s.Table("inbox_payloads") + " WHERE dead_at IS NOT NULL"
-	require.Eventually(t, "they are dead", func() bool { return s.Int(t, dead) == letters })
+	testdb.AwaitDead(t, s.ib, letters)
 
 	return s
 }
@@ -292,11 +286,7 @@ func withTwoDatabases(t testing.TB, db *testdb.DB) *scene {
 	for _, suffix := range []string{"_old", "_new"} {
 		name := db.Schema + suffix
 		db.Exec(t, "CREATE DATABASE "+name)
-		t.Cleanup(func() {
-			if _, err := db.ExecContext(context.Background(), "DROP DATABASE "+name+" WITH (FORCE)"); err != nil {
-				t.Error(err)
-			}
-		})
+		t.Cleanup(func() { db.Exec(t, "DROP DATABASE "+name+" WITH (FORCE)") })
 
 		dsn, err := url.Parse(db.DSN)
 		require.OK(t, err)
@@ -305,24 +295,13 @@ func withTwoDatabases(t testing.TB, db *testdb.DB) *scene {
 		dsns = append(dsns, dsn.String())
 	}
 
-	s := withDeadLetters(t, openPublic(t, db.Engine, dsns[0]))
+	s := withDeadLetters(t, testdb.Reopen(t, db.Engine, dsns[0], "public"))
 	s.Exec(t, "CREATE TYPE status AS ENUM ('paid')") // a dump of single tables would omit the type
 	s.Exec(t, "CREATE TABLE orders AS SELECT 'paid'::status AS status")
 	s.moved = dsns[1]
-	s.broken = false
-	s.deliver(t, "e2")
+	s.process(t, "e2")
 
 	return s
-}
-
-func openPublic(t testing.TB, engine testdb.Engine, dsn string) *testdb.DB {
-	t.Helper()
-
-	db, err := sql.Open(engine.Driver, dsn)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, db.Close()) })
-
-	return &testdb.DB{DB: db, Engine: engine, DSN: dsn, Schema: "public"}
 }
 
 // requireReplayed has the broker deliver everything again to the new database, which lacks what came after the copy, as a standby does
@@ -330,9 +309,9 @@ func openPublic(t testing.TB, engine testdb.Engine, dsn string) *testdb.DB {
 func requireReplayed(t testing.TB, s *scene) {
 	t.Helper()
 
-	s.deliver(t, "e3")
+	s.process(t, "e3")
 
-	moved := newStation(t, openPublic(t, s.Engine, s.moved))
+	moved := newStation(t, testdb.Reopen(t, s.Engine, s.moved, "public"))
 	require.Equal(t, "moved orders", moved.Int(t, "SELECT count(*) FROM orders"), 1)
 
 	handled := make([]string, 0, 1)

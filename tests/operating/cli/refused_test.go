@@ -60,7 +60,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 			"show e1 --json":          `"refused":true`,
 		} {
 			out, _ := s.run(t, done, strings.Fields(command)...)
-			requireHas(t, out, want)
+			require.Contains(t, out, want)
 			require.Equal(t, command+" names a collision letter", strings.Contains(out, "collision letter"), false)
 		}
 
@@ -75,16 +75,16 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 			"requeue --all --yes", "requeue --collisions --all --yes",
 		} {
 			_, said := s.run(t, negative, strings.Fields(command)...)
-			requireHas(t, said, "nothing runs the letter of a refused event", refusedEventsPage)
+			require.Contains(t, said, "nothing runs the letter of a refused event", refusedEventsPage)
 		}
 
 		testdb.Bury(t, s.ib, "mailer", "orders", errors.New("declined"), message.NewMessage("e2", nil))
 
 		_, counted := s.run(t, negative, "requeue", "--all")
-		requireHas(t, counted, "left out 1 refused-event letter;", "1 dead letter matches")
+		require.Contains(t, counted, "left out 1 refused-event letter;", "1 dead letter matches")
 
 		out, _ := s.run(t, done, "requeue", "--all", "--yes")
-		requireHas(t, out, "1 requeued")
+		require.Contains(t, out, "1 requeued")
 		require.Equal(t, "the remaining dead letter", testdb.Dead(t, s.ib)[0].Key.String(), s.key)
 	})
 
@@ -92,7 +92,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		s := withRefusedEvent(t, db)
 
 		help, _ := s.run(t, done, "discard", "--help")
-		requireHas(t, help, "leaves that event free to run")
+		require.Contains(t, help, "leaves that event free to run")
 
 		s.run(t, done, "discard", s.key)
 		requireRuns(t, s)
@@ -102,10 +102,10 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		s := withRefusedEvent(t, db)
 
 		_, asked := s.run(t, negative, "erase", "e1")
-		requireHas(t, asked, s.key, "add --yes to erase 1 refused-event letter;", "still handled if it is delivered again")
+		require.Contains(t, asked, s.key, "add --yes to erase 1 refused-event letter;", "still handled if it is delivered again")
 
 		out, _ := s.run(t, done, "erase", "e1", "--yes")
-		requireHas(t, out, "1 erased")
+		require.Contains(t, out, "1 erased")
 		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
 		requireRuns(t, s)
 	})

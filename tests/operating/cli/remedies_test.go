@@ -3,7 +3,6 @@ package cli_test
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,8 +12,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,37 +22,35 @@ func TestOperatorsRemedies(t *testing.T) {
 
 	testdb.ForEach(t, pgxAndSQLite, "a search with delimiters spares another person's event", func(t *testing.T, db *testdb.DB) {
 		s := withNothing(t, db)
-		s.deliver(t, `"ann@example.com"`) // the payload contains the id
-		s.deliver(t, `"joann@example.com"`)
+		s.bury(t, `"ann@example.com"`) // the payload contains the id
+		s.bury(t, `"joann@example.com"`)
 
 		ann := keyOf(`"ann@example.com"`)
 		joann := keyOf(`"joann@example.com"`)
 
-		requireHas(t, s.shell(t, "inbox search ann@example.com"), joann)
-		requireHas(t, s.shell(t, `inbox search '"ann@example.com"'`), ann)
-		requireHas(t, s.shell(t, `inbox search '"ann@example.com"' --json | inbox erase - --yes`), "1 erased")
-		requireHas(t, s.shell(t, "inbox show "+joann+" --payload"), `payload of "joann@`)
+		require.Contains(t, s.shell(t, "inbox search ann@example.com"), joann)
+		require.Contains(t, s.shell(t, `inbox search '"ann@example.com"'`), ann)
+		require.Contains(t, s.shell(t, `inbox search '"ann@example.com"' --json | inbox erase - --yes`), "1 erased")
+		require.Contains(t, s.shell(t, "inbox show "+joann+" --payload"), `payload of "joann@`)
 		require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
 	})
 
 	testdb.ForEach(t, pgxAndSQLite, "a copy fills a new table in the same database", func(t *testing.T, db *testdb.DB) {
 		s := withOldEvent(t, db)
-		s.broken = true
-		s.deliver(t, "e2")
+		s.bury(t, "e2")
 		s.moved = s.dsn()
 		table := s.Table("renamed")
 
 		s.shell(t, "inbox migrate --table "+table)
 		s.shell(t, "INBOX_NEW_TABLE="+table+" inbox copy")
 		s.shell(t, "INBOX_NEW_TABLE="+table+" inbox copy --stopped")
-		requireHas(t, s.shell(t, "inbox show KEY --table "+table), "processed")
-		requireHas(t, s.shell(t, "inbox dead --table "+table), keyOf("e2"))
+		require.Contains(t, s.shell(t, "inbox show KEY --table "+table), "processed")
+		require.Contains(t, s.shell(t, "inbox dead --table "+table), keyOf("e2"))
 	})
 
 	testdb.ForEach(t, pgxAndSQLite, "the cron job needs no DSN or path in its environment", func(t *testing.T, db *testdb.DB) {
 		s := withDeadLetters(t, db)
-		file := filepath.Join(t.TempDir(), "dsn")
-		require.OK(t, os.WriteFile(file, []byte(s.dsn()+"\n"), 0o600))
+		file := writeFile(t, s.dsn()+"\n")
 
 		page, err := os.ReadFile("../../../docs/tools.md")
 		require.OK(t, err)
@@ -67,7 +64,7 @@ func TestOperatorsRemedies(t *testing.T) {
 		mail, _ := c.CombinedOutput()
 
 		require.Equal(t, "exit code", c.ProcessState.ExitCode(), negative)
-		requireHas(t, string(mail), "dead letter")
+		require.Contains(t, string(mail), "dead letter")
 	})
 }
 
@@ -78,21 +75,16 @@ func TestDrainingTheInbox(t *testing.T) {
 		db.SetDuration(t, "Poll", 100*time.Millisecond)
 
 		s := withNothing(t, db)
-		broker := running.NewBroker()
-		router := running.NewRouter(t)
-
-		_, err := s.ib.AddConsumerHandler(router, "billing", "orders", broker, func(*message.Message) error { return nil })
-		require.OK(t, err)
-		running.Run(t, router)
+		broker := fixture.Serve(t, s.ib, func(*message.Message) error { return nil })
 
 		msg := message.NewMessage("e1", nil)
 		delay.Message(msg, delay.For(24*time.Hour))
 		broker.Deliver(t, msg)
 
-		requireHas(t, s.shell(t, "inbox stale --older-than 0s"), s.key)
-		requireHas(t, s.shell(t, "inbox retry KEY"), "1 retried")
+		require.Contains(t, s.shell(t, "inbox stale --older-than 0s"), s.key)
+		require.Contains(t, s.shell(t, "inbox retry KEY"), "1 retried")
 		db.AwaitEmptyQueue(t)
-		requireHas(t, s.shell(t, "inbox show KEY"), "state         processed")
+		require.Contains(t, s.shell(t, "inbox show KEY"), "state         processed")
 	})
 }
 
@@ -104,22 +96,20 @@ func TestForgettingAnEventWithItsOwnTime(t *testing.T) {
 		s := newStation(t, db, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return at, true }))
 
 		calls := 0
-		handler := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+		count := func(*message.Message) ([]*message.Message, error) {
 			calls++
 
 			return nil, nil
-		})
+		}
 
-		_, err := handler(message.NewMessage("e1", nil))
-		require.OK(t, err)
+		s.handle(t, "e1", count)
 
 		const forget = "forget e1 --consumer billing --source orders --yes"
 
 		s.run(t, negative, strings.Fields(forget)...)
 		s.run(t, done, strings.Fields(forget+" --time "+at.Format(time.RFC3339))...)
 
-		_, err = handler(message.NewMessage("e1", nil))
-		require.OK(t, err)
+		s.handle(t, "e1", count)
 		require.Equal(t, "calls", calls, 2)
 	})
 }
@@ -142,7 +132,7 @@ func TestPartitioningAnExistingTable(t *testing.T) {
 		db.New(t, daily)
 		db.Exec(t, create)
 
-		s.deliver(t, "e2")
+		s.process(t, "e2")
 		require.Equal(t, "events in the view", db.Int(t, "SELECT count(*) FROM "+view), 2)
 	})
 
@@ -163,7 +153,7 @@ func TestPartitioningAnExistingTable(t *testing.T) {
 		s.run(t, done, "migrate", "--partitioning=24h")
 		db.Exec(t, trigger)
 
-		s.deliver(t, watermill.NewULID())
+		s.process(t, watermill.NewULID())
 		partitions := db.Lines(t, "SELECT i.tableoid::regclass::text FROM "+db.Inbox()+" i JOIN "+audit+" USING (key)")
 		require.Equal(t, "audited events", len(partitions), 1)
 
@@ -189,12 +179,8 @@ func TestPartitioningAnExistingTable(t *testing.T) {
 		db.Exec(t, "ALTER PUBLICATION "+db.Schema+" SET (publish_via_partition_root = true)")
 		db.New(t, daily)
 
-		const query = "SELECT string_agg(DISTINCT tablename::text, ' ') FROM pg_publication_tables WHERE pubname = $1"
-
-		var published string
-
-		require.OK(t, db.QueryRowContext(t.Context(), query, db.Schema).Scan(&published))
-		require.Equal(t, "published tables", published, "inbox")
+		published := db.Lines(t, "SELECT DISTINCT tablename FROM pg_publication_tables WHERE pubname = '"+db.Schema+"'")
+		require.Equal(t, "published tables", published, []string{"inbox"})
 	})
 }
 

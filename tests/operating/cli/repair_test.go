@@ -12,33 +12,18 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func (s *station) entry(t testing.TB, id string) (found inbox.Entry) {
-	t.Helper()
-
-	key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
-	for e, err := range s.ib.Entries(t.Context(), inbox.Filter{Keys: []inbox.Key{key}}) {
-		require.OK(t, err)
-
-		found = e
-	}
-
-	return found
-}
-
 func TestRepair(t *testing.T) {
 	t.Parallel()
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, "find, edit, erase and cancel", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, allDialects, "find, edit, erase and cancel", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		for _, id := range []string{"e1", "e2", "e3"} {
-			s.deliver(t, id)
-		}
+		s.bury(t, "e1", "e2", "e3")
 
 		out, _ := s.run(t, done, "dead", "--payload=of e2", "--json")
 		require.Equal(t, "match", object(t, out)["key"], any(keyOf("e2")))
 
 		s.run(t, done, "edit", "e2", "--replace=secret", "--with=fixed")
 		out, _ = s.run(t, done, "show", "e2", "--payload")
-		requireHas(t, out, "dead, attempt 1", "    no such customer", "UTC  edited", "original payload\nsecret payload of e2", "\nfixed payload of e2")
+		require.Contains(t, out, "dead, attempt 1", "    no such customer", "UTC  edited", "original payload\nsecret payload of e2", "\nfixed payload of e2")
 		s.work(t)
 
 		s.run(t, negative, "erase", "e2")
@@ -126,7 +111,7 @@ func TestDeadShowsTheRootCause(t *testing.T) {
 	testdb.Bury(t, s.ib, "billing", "orders", cause, message.NewMessage("e1", nil))
 
 	out, _ := s.run(t, done, "dead")
-	requireHas(t, out, "NXDOMAIN\n")
+	require.Contains(t, out, "NXDOMAIN\n")
 
 	c := s.command("dead")
 	shown := onTerminal(t, c)

@@ -17,12 +17,9 @@ import (
 func TestLogicalReplicationContinuesAfterPartitioning(t *testing.T) {
 	t.Parallel()
 
-	server := servers.NewPostgres(t.TempDir(), "wal_level=logical", "max_wal_senders=2", "wal_retrieve_retry_interval=100ms")
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	server := servers.StartPrivate(t, servers.NewPostgres(t.TempDir(), "wal_level=logical", "max_wal_senders=2", "wal_retrieve_retry_interval=100ms"))
 
 	s := newStation(t, testdb.Reopen(t, testdb.PGX, server.Addr(), "public"))
-	s.broken = false
 	s.Exec(t, "CREATE PUBLICATION name FOR TABLE inbox")
 
 	if s.Int(t, "SHOW server_version_num") < 130000 { // which lacks the setting
@@ -40,7 +37,7 @@ func TestLogicalReplicationContinuesAfterPartitioning(t *testing.T) {
 	replica.Exec(t, "CREATE SUBSCRIPTION replica CONNECTION '"+server.Addr()+"' PUBLICATION name WITH (create_slot = false, copy_data = false)")
 
 	replicate := func(id string, total int) {
-		s.deliver(t, id)
+		s.process(t, id)
 		require.Eventually(t, "the subscriber has "+id, func() bool { return replica.Count(t, "inbox") == total })
 	}
 
@@ -55,7 +52,7 @@ func TestLogicalReplicationContinuesAfterPartitioning(t *testing.T) {
 	replicate(timed, 3)
 
 	partition := s.Lines(t, "SELECT tableoid::regclass::text FROM inbox WHERE event_id = '"+timed+"'")[0]
-	requireLacks(t, partition, "default")
+	require.Lacks(t, partition, "default")
 	s.Exec(t, "DROP TABLE "+partition)
 	replicate("after the drop", 4)
 	require.Equal(t, "the publisher's events", s.Count(t, "inbox"), 3)

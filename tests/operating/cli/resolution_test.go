@@ -23,34 +23,21 @@ func (s *station) runAs(t testing.TB, login string, args ...string) {
 	run(t, c, done)
 }
 
-func requireLacks(t testing.TB, text string, words ...string) {
-	t.Helper()
-
-	for _, word := range words {
-		if strings.Contains(text, word) {
-			t.Errorf("%q in\n%s", word, text)
-		}
-	}
-}
-
 func TestAnEventThatWasGivenUp(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, allDialects, "does not look handled", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		for _, id := range []string{"discarded", "cancelled", "erased"} {
-			s.deliver(t, id)
-		}
+		s.bury(t, "discarded", "cancelled", "erased")
 
-		s.broken = false
-		s.deliver(t, "paid")
+		s.process(t, "paid")
 		require.Equal(t, "steps of handled events", db.Count(t, "inbox_steps"), 0)
 
 		s.runAs(t, "ann", "discard", "discarded", "--reason", "charged by \"hand\" \x1b[2J€")
 		s.run(t, done, "requeue", "cancelled")
 		s.runAs(t, "bob", "cancel", "--all", "--yes")
 		s.runAs(t, "cat", "erase", "erased", "paid", "--yes", "--reason=request 7")
-		s.deliver(t, "discarded") // a duplicate
+		s.process(t, "discarded") // a duplicate
 
 		show := func(id string) string {
 			out, _ := s.run(t, done, "show", id)
@@ -58,20 +45,20 @@ func TestAnEventThatWasGivenUp(t *testing.T) {
 			return strings.Join(strings.Fields(out), " ")
 		}
 
-		requireHas(t, show("discarded"), "state discarded, not handled", "by ann", `reason charged by "hand" \x1b[2J€`, "attempts 1", "last error no such customer")
-		requireHas(t, show("cancelled"), "state cancelled, not handled", "by bob", "last error no such customer")
-		requireHas(t, show("erased"), "state erased, not handled", "by cat", "reason request 7")
-		requireHas(t, show("paid"), "state processed", "erased 2", "by cat")
-		requireLacks(t, show("discarded")+show("cancelled")+show("erased"), "processed", "steps")
-		requireLacks(t, show("erased")+show("paid"), "no such customer")
+		require.Contains(t, show("discarded"), "state discarded, not handled", "by ann", `reason charged by "hand" \x1b[2J€`, "attempts 1", "last error no such customer")
+		require.Contains(t, show("cancelled"), "state cancelled, not handled", "by bob", "last error no such customer")
+		require.Contains(t, show("erased"), "state erased, not handled", "by cat", "reason request 7")
+		require.Contains(t, show("paid"), "state processed", "erased 2", "by cat")
+		require.Lacks(t, show("discarded")+show("cancelled")+show("erased"), "processed", "steps")
+		require.Lacks(t, show("erased")+show("paid"), "no such customer")
 
 		out, _ := s.run(t, done, "show", "discarded", "--json")
-		requireHas(t, out, `"state":"processed"`, `"resolution":{"kind":"discarded"`, `"by":"ann"`)
+		require.Contains(t, out, `"state":"processed"`, `"resolution":{"kind":"discarded"`, `"by":"ann"`)
 
 		s.runAs(t, "dan", "erase", "discarded", "erased", "--yes")
-		requireHas(t, show("discarded"), "state discarded, not handled", "by ann", "by dan")
-		requireLacks(t, show("discarded"), "no such customer")
-		requireLacks(t, show("erased"), "by dan")
+		require.Contains(t, show("discarded"), "state discarded, not handled", "by ann", "by dan")
+		require.Lacks(t, show("discarded"), "no such customer")
+		require.Lacks(t, show("erased"), "by dan")
 
 		listed := make(map[string]inbox.ResolutionKind)
 
@@ -84,13 +71,13 @@ func TestAnEventThatWasGivenUp(t *testing.T) {
 		require.Equal(t, "resolutions in a listing", listed, map[string]inbox.ResolutionKind{"discarded": "discarded", "cancelled": "cancelled", "erased": "erased"})
 
 		s.run(t, done, "forget", "cancelled", "--consumer=billing", "--source=orders", "--yes")
-		s.deliver(t, "cancelled")
-		requireHas(t, show("cancelled"), "state processed")
+		s.process(t, "cancelled")
+		require.Contains(t, show("cancelled"), "state processed")
 
 		// The steps of a dropped partition remain for a while.
 		db.Exec(t, "DELETE FROM "+db.Table("inbox")+" WHERE event_id = 'discarded'")
-		s.deliver(t, "discarded")
-		requireHas(t, show("discarded"), "state processed")
+		s.process(t, "discarded")
+		require.Contains(t, show("discarded"), "state processed")
 
 		require.Eventually(t, "the resolutions are purged with their events", func() bool {
 			_, err := s.ib.Purge(t.Context(), 0)
@@ -145,7 +132,7 @@ func TestAHugeErrorIsLoggedShortAndPrintable(t *testing.T) {
 	text := fmt.Sprintf("%+v", logged[0].Err)
 	require.Equal(t, "the text is short", len(text) <= 2000, true)
 	require.Equal(t, "the cause can be recognised", errors.Is(logged[0].Err, cause), true)
-	requireHas(t, text, `\x1b[2J`, "NXDOMAIN")
+	require.Contains(t, text, `\x1b[2J`, "NXDOMAIN")
 }
 
 func TestAnEditedEvent(t *testing.T) {
@@ -163,20 +150,19 @@ func TestAnEditedEvent(t *testing.T) {
 
 		page := s.page(t, "event?id="+letter.Key.String())
 		require.Equal(t, "edits in the timeline", strings.Count(page, "Edited and requeued"), 1)
-		requireHas(t, page, "by ann")
+		require.Contains(t, page, "by ann")
 
-		s.broken = false
 		s.work(t)
 		require.Eventually(t, "the event is processed", func() bool { return s.entry(t, "e1").Message == nil })
 
 		out, _ := s.run(t, done, "show", "e1")
-		requireHas(t, strings.Join(strings.Fields(out), " "), "state processed, with an edited payload", "edited 2", "by ann", `reason <typo> \x1b[2J`)
-		requireLacks(t, out, "4900", "steps")
+		require.Contains(t, strings.Join(strings.Fields(out), " "), "state processed, with an edited payload", "edited 2", "by ann", `reason <typo> \x1b[2J`)
+		require.Lacks(t, out, "4900", "steps")
 
 		out, _ = s.run(t, done, "show", "e1", "--json")
-		requireHas(t, out, `"edits":[{"at":"2`, `"by":"ann"`)
-		requireLacks(t, out, "resolution")
-		requireHas(t, s.page(t, "event?id="+letter.Key.String()), "Edited and requeued", "by ann", "&lt;typo&gt;")
+		require.Contains(t, out, `"edits":[{"at":"2`, `"by":"ann"`)
+		require.Lacks(t, out, "resolution")
+		require.Contains(t, s.page(t, "event?id="+letter.Key.String()), "Edited and requeued", "by ann", "&lt;typo&gt;")
 
 		s.run(t, negative, "search", "ann") // a search feeds inbox erase, so it must not match operators' names
 
@@ -192,31 +178,28 @@ func TestListingEventsThatWereGivenUp(t *testing.T) {
 		s := newStation(t, db)
 		s.run(t, negative, "given-up")
 
-		s.deliver(t, "edited")
+		s.bury(t, "edited")
 		s.run(t, done, "edit", "edited", "--replace=secret", "--with=public")
 		s.work(t)
 
-		for _, id := range []string{"first", "second", "still-dead"} {
-			s.deliver(t, id)
-		}
+		s.bury(t, "first", "second", "still-dead")
 
-		s.broken = false
-		s.deliver(t, "paid")
+		s.process(t, "paid")
 		s.run(t, done, "erase", "paid", "--yes")
 		s.runAs(t, "ann", "discard", "first", "--reason=<b>by hand\x1b[2J")
 		s.runAs(t, "bob", "erase", "second", "--yes")
 
 		out, _ := s.run(t, done, "given-up")
-		requireHas(t, out, "discarded", `event first of billing, by ann, reason: <b>by hand\x1b[2J`, "event second of billing, by bob")
-		requireLacks(t, out, "edited", "still-dead", "paid")
+		require.Contains(t, out, "discarded", `event first of billing, by ann, reason: <b>by hand\x1b[2J`, "event second of billing, by bob")
+		require.Lacks(t, out, "edited", "still-dead", "paid")
 
 		out, more := s.run(t, done, "given-up", "--limit=1", "--json")
-		requireHas(t, out+more, `"event_id":"second"`, `"resolution":{"kind":"erased"`, "there are more")
-		requireLacks(t, out, "first")
+		require.Contains(t, out+more, `"event_id":"second"`, `"resolution":{"kind":"erased"`, "there are more")
+		require.Lacks(t, out, "first")
 		s.run(t, negative, "given-up", "--consumer=mailer")
 
 		page := s.page(t, "search?state=given-up")
-		requireHas(t, page, "2 matches", "by ann: &lt;b&gt;by hand", "by bob")
+		require.Contains(t, page, "2 matches", "by ann: &lt;b&gt;by hand", "by bob")
 
 		require.Equal(t, "pages of one match", len(s.searchOneByOne(t, inbox.MessageQuery{State: inbox.StateGivenUp})), 2)
 		require.Equal(t, "entries", len(testdb.Entries(t, s.ib, inbox.Filter{State: inbox.StateGivenUp})), 2)
@@ -228,27 +211,27 @@ func TestAPause(t *testing.T) {
 
 	testdb.ForEach(t, allDialects, "names its author until it ends", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 		s.runAs(t, "ann", "pause", "billing", "--reason=<b>bank is down\x1b[2J")
 
 		out, _ := s.run(t, done, "status")
-		requireHas(t, out, "billing is paused", `by ann, reason: <b>bank is down\x1b[2J`)
-		requireHas(t, s.page(t, ""), "by ann: &lt;b&gt;bank is down")
+		require.Contains(t, out, "billing is paused", `by ann, reason: <b>bank is down\x1b[2J`)
+		require.Contains(t, s.page(t, ""), "by ann: &lt;b&gt;bank is down")
 
 		longest := inbox.Attribution{By: strings.Repeat("<", 300), Reason: strings.Repeat("<", inbox.MaxReason)}
 		require.OK(t, s.ib.PauseAs(t.Context(), longest, "billing"))
 		s.runAs(t, "bob", "pause", "billing")
 
 		out, _ = s.run(t, done, "status", "--json")
-		requireHas(t, out, `"paused":["billing"]`, `"pauses":{"billing":{"at":"2`, `"by":"bob"}`)
+		require.Contains(t, out, `"paused":["billing"]`, `"pauses":{"billing":{"at":"2`, `"by":"bob"}`)
 
 		db.Exec(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = NULL WHERE duty = 'pause billing'") // a pause without a record of who paused
 		out, _ = s.run(t, done, "status", "--json")
-		requireHas(t, out, `"paused":["billing"]`, `"pauses":{}`)
+		require.Contains(t, out, `"paused":["billing"]`, `"pauses":{}`)
 
 		s.runAs(t, "cat", "pause", "billing")
 		s.run(t, done, "resume", "billing")
 		out, _ = s.run(t, done, "status", "--json")
-		requireHas(t, out, `"paused":[]`, `"pauses":{}`)
+		require.Contains(t, out, `"paused":[]`, `"pauses":{}`)
 	})
 }

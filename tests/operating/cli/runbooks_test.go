@@ -100,7 +100,7 @@ func TestRestartingAProcess(t *testing.T) {
 
 		s := newStation(t, db)
 		exit := fixture.StartUpkeep(t, s.ib)
-		s.deliver(t, "e1") // subscribes, and ends the subscription
+		s.bury(t, "e1") // subscribes, and ends the subscription
 		s.awaitStatus(t, "1ms", negative, "the subscription has ended")
 		exit()
 
@@ -120,7 +120,7 @@ func TestAddingThePluginStartsHeartbeatsAndTheUpkeep(t *testing.T) {
 	s.awaitStatus(t, "1h", done, "Upkeep has never run", "No process has reported")
 
 	newStation(t, db).serve(t, s.charge)
-	requireLacks(t, s.awaitStatus(t, "1h", done, "billing healthy", " stale "), "Upkeep has never run")
+	require.Lacks(t, s.awaitStatus(t, "1h", done, "billing healthy", " stale "), "Upkeep has never run")
 }
 
 func TestResolvingABlockingDeadLetter(t *testing.T) {
@@ -152,41 +152,23 @@ func TestResolvingABlockingDeadLetter(t *testing.T) {
 	}
 }
 
-// refusingBroker turns failures into refusals, because only a refusal can make a committed event a dead letter.
-type refusingBroker struct{ message.Publisher }
-
-func (b refusingBroker) Publish(topic string, messages ...*message.Message) error {
-	if b.Publisher.Publish(topic, messages...) != nil {
-		return errors.New("message too large")
-	}
-
-	return nil
-}
-
 func TestRetryingAnEventWithUnpublishedMessages(t *testing.T) {
 	t.Parallel()
 
 	for state, c := range map[string]struct {
-		refuses bool
+		failure error
 		counts  string
 	}{
-		"waiting": {false, "billing 0 0 1 0"},
-		"dead":    {true, "billing 0 0 0 1"},
+		"waiting": {fixture.ErrBrokerDown, "billing 0 0 1 0"},
+		"dead":    {errors.New("message too large"), "billing 0 0 0 1"}, // only a refusal can make a committed event a dead letter
 	} {
 		testdb.ForEach(t, pgxAndSQLite, "publishes them if it is "+state, func(t *testing.T, db *testdb.DB) {
 			db.SetTiming(t, reactSoon)
 
 			s := newStation(t, db)
-			invoices := &fixture.Invoicing{}
-			invoices.Down.Store(true)
-
-			var target message.Publisher = invoices
-			if c.refuses {
-				target = refusingBroker{invoices}
-			}
-
-			publisher, err := s.ib.Publisher("events", target)
-			require.OK(t, err)
+			invoices := new(running.Recorder)
+			invoices.FailWith(c.failure)
+			publisher := fixture.NewPublisher(t, s.ib, "events", invoices)
 
 			broker, _ := s.serve(t, func(msg *message.Message) error {
 				invoice := message.NewMessageWithContext(msg.Context(), "invoice", nil)
@@ -200,10 +182,10 @@ func TestRetryingAnEventWithUnpublishedMessages(t *testing.T) {
 			s.run(t, done, "retry", keyOf("e1"))
 			s.awaitStatus(t, "1h", done, c.counts, "wait to be published")
 
-			invoices.Down.Store(false)
+			invoices.FailWith(nil)
 			s.run(t, done, "retry", keyOf("e1"))
 			db.AwaitEmptyQueue(t)
-			require.Equal(t, "sent", invoices.Sent(), []string{"invoice"})
+			require.Equal(t, "sent", invoices.UUIDs(), []string{"invoice"})
 			db.RequireOnce(t, "e1")
 		})
 	}
@@ -234,8 +216,7 @@ func TestTheConsoleBehindALoginRecordsTheUser(t *testing.T) {
 	}
 
 	s := withDeadLetters(t, testdb.Open(t, testdb.SQLite))
-	pages, err := console.New(s.ib, console.WithUser(userOf), console.WithAuthorize(func(r *http.Request) bool { return userOf(r) == "ann" }))
-	require.OK(t, err)
+	pages := s.pages(t, console.WithUser(userOf), console.WithAuthorize(func(r *http.Request) bool { return userOf(r) == "ann" }))
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("/inbox/", func(w http.ResponseWriter, r *http.Request) {

@@ -26,16 +26,11 @@ func (s *station) failOnce(t testing.TB, opts []inbox.SubscriberOption, messages
 	t.Helper()
 
 	broker := running.NewBroker()
-	sub, err := s.ib.Subscriber("billing", broker, append(opts, inbox.WithBackoff(time.Hour, time.Hour))...)
-	require.OK(t, err)
-
-	stored, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
-
+	stored, stop := fixture.Subscribe(t, s.ib, broker, append(opts, inbox.WithBackoff(time.Hour, time.Hour))...)
 	broker.Deliver(t, messages...)
 
 	first := require.Await(t, "the first message", stored)
-	_, err = inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("timeout") })(first)
+	_, err := inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("timeout") })(first)
 	require.ErrorNames(t, err, "timeout")
 	first.Nack()
 
@@ -45,7 +40,7 @@ func (s *station) failOnce(t testing.TB, opts []inbox.SubscriberOption, messages
 			return e.Event.ID == first.UUID && e.LastError != ""
 		})
 	})
-	require.OK(t, sub.Close())
+	stop()
 }
 
 func (s *station) handle(t testing.TB, id string, h message.HandlerFunc) {
@@ -137,7 +132,7 @@ func TestSearch(t *testing.T) {
 		requireLine(t, complaint, "2 unprocessed events match")
 
 		out, _ := s.run(t, done, "search", name)
-		requireHas(t, strings.Join(strings.Fields(out), " "), keyOf("retrying")+" waiting", keyOf("discarded")+" discarded", "output event replied of billing")
+		require.Contains(t, strings.Join(strings.Fields(out), " "), keyOf("retrying")+" waiting", keyOf("discarded")+" discarded", "output event replied of billing")
 
 		out, _ = s.run(t, done, "search", name, "--json")
 		erase := s.command("erase", "-", "--yes")
@@ -177,14 +172,14 @@ func TestAUUIDInAnotherCase(t *testing.T) {
 
 		for _, id := range []string{"7c9e6679-7425-40de-944b-e07fc1f900e7", uuid.Must(uuid.NewV7()).String()} {
 			sent := strings.ToUpper(id)
-			s.deliver(t, sent)
+			s.bury(t, sent)
 
 			for _, args := range [][]string{nil, {"--consumer=billing", "--source=orders"}} {
 				out, _ := s.run(t, done, append([]string{"show", sent}, args...)...)
-				requireHas(t, out, keyOf(id))
+				require.Contains(t, out, keyOf(id))
 			}
 
-			requireHas(t, s.page(t, "event?id="+sent), keyOf(id))
+			require.Contains(t, s.page(t, "event?id="+sent), keyOf(id))
 			s.run(t, done, "discard", sent)
 			s.run(t, done, "erase", sent, "--yes")
 			s.run(t, done, "forget", sent, "--consumer=billing", "--source=orders", "--yes")
@@ -194,8 +189,7 @@ func TestAUUIDInAnotherCase(t *testing.T) {
 		const lower, upper = "7c9e6679-7425-40de-944b-e07fc1f900e7", "7C9E6679-7425-40DE-944B-E07FC1F900E7"
 
 		exact := newStation(t, db) // for which these are two events
-		exact.deliver(t, lower)
-		exact.deliver(t, upper)
+		exact.bury(t, lower, upper)
 		require.Equal(t, "events with the id", len(testdb.Entries(t, exact.ib, inbox.Filter{EventID: upper})), 1)
 		exact.run(t, done, "discard", upper)
 		require.Equal(t, "the other event", exact.entry(t, lower).State, inbox.StateDead)
@@ -222,13 +216,13 @@ func TestABlockingDeadLetter(t *testing.T) {
 
 		for _, args := range [][]string{{"dead", "--blocking"}, {"show", "e1"}} {
 			out, _ := s.run(t, done, args...)
-			requireHas(t, out, "its ordering key customer <7> with 2 messages behind it")
+			require.Contains(t, out, "its ordering key customer <7> with 2 messages behind it")
 		}
 
 		out, _ := s.run(t, done, "dead", "--json")
-		requireHas(t, out, `"ordering_key":"customer <7>","behind":2`, `"ordering_key":"#`)
-		requireHas(t, s.page(t, "blocked"), "<code>customer &lt;7&gt;</code>", `"Waiting behind">2<`, `"Waiting behind">0<`)
-		requireHas(t, s.page(t, "event?id=e1"), "<code>customer &lt;7&gt;</code>, with <b>2 messages</b>")
+		require.Contains(t, out, `"ordering_key":"customer <7>","behind":2`, `"ordering_key":"#`)
+		require.Contains(t, s.page(t, "blocked"), "<code>customer &lt;7&gt;</code>", `"Waiting behind">2<`, `"Waiting behind">0<`)
+		require.Contains(t, s.page(t, "event?id=e1"), "<code>customer &lt;7&gt;</code>, with <b>2 messages</b>")
 		require.Equal(t, "steps", s.entry(t, "e1").Steps, nil)
 	})
 }
@@ -251,7 +245,7 @@ func TestListsLoadNoPayloads(t *testing.T) {
 			out, _ := s.run(t, done, args...)
 			runtime.ReadMemStats(&after)
 
-			requireHas(t, out, `"topic":"orders"`, `"message_uuid":"`+id+`"`, `"event_id":"`+id+`"`)
+			require.Contains(t, out, `"topic":"orders"`, `"message_uuid":"`+id+`"`, `"event_id":"`+id+`"`)
 
 			if allocated := after.TotalAlloc - before.TotalAlloc; allocated >= size {
 				t.Errorf("%s on %s allocated %d bytes", args[0], engine.Name, allocated)
@@ -265,7 +259,7 @@ func TestOperatingTablesWithShardKeys(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "keeps resolutions with their events, and heartbeats at home", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db, inbox.WithShardKey(func(*message.Message) (string, error) { return "tenant", nil }))
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: "secret"}), []string{"e1: message"})
 
 		_, err := s.ib.Discard(t.Context(), s.entry(t, "e1").Key)

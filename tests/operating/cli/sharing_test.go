@@ -18,8 +18,7 @@ func TestPurgeBesideAnArchive(t *testing.T) {
 		db.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond })
 
 		s := newStation(t, db, inbox.WithArchive(func(context.Context, []inbox.Entry) error { return nil }))
-		s.broken = false
-		s.deliver(t, "e1")
+		s.process(t, "e1")
 		require.Eventually(t, "the consumer's record", func() bool {
 			names, err := s.ib.Consumers(t.Context())
 
@@ -27,13 +26,13 @@ func TestPurgeBesideAnArchive(t *testing.T) {
 		})
 
 		_, complaint := s.run(t, failed, "purge", "--older-than", "0s", "--yes")
-		requireHas(t, complaint, `"billing" archives`, "inbox archive export", "retired")
+		require.Contains(t, complaint, `"billing" archives`, "inbox archive export", "retired")
 		require.Equal(t, "records", db.Count(t, "inbox"), 1)
 
 		s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than", "0s", "--yes")
 		require.Equal(t, "records after the export", db.Count(t, "inbox"), 0)
 
-		s.deliver(t, "e2")
+		s.process(t, "e2")
 		s.run(t, done, "mark", "billing", "retired") // inbox status does not list the consumer, which had no heartbeat
 		s.run(t, done, "purge", "--older-than", "0s", "--yes")
 		require.Equal(t, "records after the purge", db.Count(t, "inbox"), 0)

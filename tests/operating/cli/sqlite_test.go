@@ -15,7 +15,7 @@ func TestTheServicesDSNForSQLite(t *testing.T) {
 
 	testdb.ForEach(t, engines, "lets commands read beside a handler", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db.WithBusyTimeout(t, 20*time.Millisecond))
-		s.deliver(t, "order-1")
+		s.bury(t, "order-1")
 		db.HoldWriteLock(t)
 
 		for _, args := range [][]string{
@@ -36,9 +36,8 @@ func TestTheServicesDSNForSQLite(t *testing.T) {
 
 	testdb.ForEach(t, engines, "lets inbox copy write to the same file", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "dead")
-		s.broken = false
-		s.deliver(t, "processed")
+		s.bury(t, "dead")
+		s.process(t, "processed")
 
 		c := s.command("migrate")
 		c.Args[len(c.Args)-1] = "moved"

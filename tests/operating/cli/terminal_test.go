@@ -73,7 +73,7 @@ func TestOnATerminal(t *testing.T) {
 		c := s.command("status", "--watch=20ms")
 		shown := onTerminal(t, c)
 		require.Eventually(t, "it draws", func() bool { return strings.Count(shown.String(), "\x1b[2J") > 2 })
-		s.deliver(t, "e1")
+		s.bury(t, "e1")
 		require.Eventually(t, "it shows what is new", func() bool { return strings.Contains(shown.String(), "billing") })
 		require.OK(t, c.Process.Signal(os.Interrupt))
 
@@ -82,16 +82,13 @@ func TestOnATerminal(t *testing.T) {
 	})
 	testdb.ForEach(t, pgxAndSQLite, "control characters in messages are not sent to the terminal", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		s.deliver(t, "e1\x1b]0;title\a")
+		s.bury(t, "e1\x1b]0;title\a")
 
 		c := s.command("show", keyOf("e1\x1b]0;title\a"), "--payload")
 		shown := onTerminal(t, c)
 		require.OK(t, c.Wait())
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "secret payload") })
-
-		if strings.Contains(shown.String(), "\x1b") {
-			t.Errorf("it shows %q", shown)
-		}
+		require.Lacks(t, shown.String(), "\x1b")
 	})
 	testdb.ForEach(t, pgxAndSQLite, "long commands show their progress, and tables fit the screen", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
@@ -112,26 +109,26 @@ func TestOnATerminal(t *testing.T) {
 		shown = onTerminal(t, c)
 		require.OK(t, c.Wait())
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 discarded") })
-		requireHas(t, shown.String(), "of 1001 discarded, ", "/s, ", " left")
+		require.Contains(t, shown.String(), "of 1001 discarded, ", "/s, ", " left")
 
 		c = s.command("forget", "--consumer=billing", "--all")
 		shown = onTerminal(t, c)
 		require.ErrorNames(t, c.Wait(), "exit status 1")
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 given up or erased") })
-		requireHas(t, shown.String(), " counted, ", "/s")
+		require.Contains(t, shown.String(), " counted, ", "/s")
 
 		c = s.command("purge", "--older-than=0s", "--yes", "--yes")
 		shown = onTerminal(t, c)
 		require.OK(t, c.Wait())
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 purged in") })
-		requireHas(t, shown.String(), " purged, ", "/s")
+		require.Contains(t, shown.String(), " purged, ", "/s")
 	})
 }
 
 // multiply copies a dead letter until there are n.
 func (s *station) multiply(t testing.TB, n int) {
 	t.Helper()
-	s.deliver(t, "e1")
+	s.bury(t, "e1")
 
 	numbers, key := fmt.Sprintf("generate_series(1, %d) AS n", n), "('80000000-0000-0000-0000-' || lpad(n::text, 12, '0'))::uuid"
 	if s.Engine.Dialect == inbox.SQLite {
@@ -181,12 +178,7 @@ func TestInterrupted(t *testing.T) {
 	})
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "an interrupted migration tells what it was doing", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // only reads
-
-		_, err = tx.ExecContext(t.Context(), "LOCK TABLE ONLY "+s.Table("inbox")+" IN SHARE UPDATE EXCLUSIVE MODE")
-		require.OK(t, err)
+		db.Hold(t, "LOCK TABLE ONLY "+s.Table("inbox")+" IN SHARE UPDATE EXCLUSIVE MODE")
 
 		var complaint bytes.Buffer
 

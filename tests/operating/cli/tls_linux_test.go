@@ -43,9 +43,7 @@ func TestVerifyCAWithTheSystemsRootsRefusesAnotherHostsCertificate(t *testing.T)
 func openWithTLS(t *testing.T) (db *testdb.DB, certificateFile string) {
 	t.Helper()
 
-	server := servers.NewPostgres(t.TempDir())
-	require.OK(t, server.Start(t.Context()))
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
+	server := servers.StartPrivate(t, servers.NewPostgres(t.TempDir()))
 
 	db = testdb.OpenOn(t, testdb.PGX, server.Addr())
 	data := db.Lines(t, "SHOW data_directory")[0]

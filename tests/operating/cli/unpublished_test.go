@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -22,21 +22,10 @@ import (
 
 const brokerIsDown = "no route"
 
-// downBroker counts the calls of Publish, all of which fail.
-type downBroker struct{ calls atomic.Int64 }
-
-func (b *downBroker) Publish(string, ...*message.Message) error {
-	b.calls.Add(1)
-
-	return errors.New(brokerIsDown)
-}
-
-func (*downBroker) Close() error { return nil }
-
 // sender is a station whose handler publishes an invoice to a broker that is down.
 type sender struct {
 	*station
-	broker    downBroker
+	broker    running.Recorder
 	publisher message.Publisher
 }
 
@@ -46,11 +35,8 @@ func newSender(t testing.TB, db *testdb.DB, opts ...inbox.Option) *sender {
 	db.SetTiming(t, func(d *timing.Durations) { d.Resend, d.Forget = time.Hour, 10*time.Millisecond })
 
 	s := &sender{station: newStation(t, db, opts...)}
-
-	var err error
-
-	s.publisher, err = s.ib.Publisher("events", &s.broker)
-	require.OK(t, err)
+	s.broker.FailWith(errors.New(brokerIsDown))
+	s.publisher = fixture.NewPublisher(t, s.ib, "events", &s.broker)
 
 	return s
 }
@@ -93,7 +79,7 @@ func (s *sender) discard(t testing.TB, ids ...string) int64 {
 
 	var keys []inbox.Key
 	for _, id := range ids {
-		keys = append(keys, inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id}))
+		keys = append(keys, keyIn("billing", id))
 	}
 
 	n, err := s.ib.Resolve(t.Context(), inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: "ann"}, keys...)
@@ -149,7 +135,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 		require.Equal(t, "counts", fmt.Sprint(stats[0].Consumer, stats[0].Events, stats[1].Consumer, stats[1].Events), "audit1billing24")
 		require.Equal(t, "ages", stats[0].Oldest < time.Hour && stats[1].Oldest >= 2*time.Hour, true)
 		require.Equal(t, "lower bound", stats[1].AtLeast, false)
-		requireHas(t, stats[1].LastError, brokerIsDown)
+		require.Contains(t, stats[1].LastError, brokerIsDown)
 
 		all := s.unpublished(t)
 		require.Equal(t, "events", len(slices.Compact(slices.Sorted(slices.Values(idsOf(all))))), 25)
@@ -157,7 +143,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 			return a.UnpublishedSince.Compare(b.UnpublishedSince)
 		}), true)
 		require.Equal(t, "state", all[0].State, inbox.StateProcessed)
-		requireHas(t, all[0].LastError, brokerIsDown)
+		require.Contains(t, all[0].LastError, brokerIsDown)
 
 		for want, f := range map[string]inbox.Filter{"old": {OlderThan: time.Hour}, "e7": {Consumer: "audit"}, "e3": {EventID: "e3"}} {
 			f.Unpublished = true
@@ -184,12 +170,11 @@ func TestUnpublishedOutputs(t *testing.T) {
 	testdb.ForEachDialect(t, "are discarded for good, and other processed events are not", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
 		s.fail(t, "e1", "e2")
-		s.deliver(t, "dead")
+		s.bury(t, "dead")
 
-		_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { // outside a router, the outputs stay saved
+		s.handle(t, "replied", func(*message.Message) ([]*message.Message, error) { // outside a router, the outputs stay saved
 			return []*message.Message{message.NewMessage("reply", nil)}, nil
-		})(message.NewMessage("replied", nil))
-		require.OK(t, err)
+		})
 
 		require.Equal(t, "discarded", s.discard(t, "e1", "e1", "dead", "replied", "unknown"), 2)
 		require.Equal(t, "discarded again", s.discard(t, "e1"), 0)
@@ -198,16 +183,15 @@ func TestUnpublishedOutputs(t *testing.T) {
 		e := s.entry(t, "e1")
 		require.Equal(t, "resolution", *e.Resolution, inbox.Resolution{Kind: inbox.ResolutionDiscarded, At: e.Resolution.At, By: "ann", Handled: true})
 		require.Equal(t, "outputs", len(e.Outputs), 0)
-		requireHas(t, e.LastError, brokerIsDown)
+		require.Contains(t, e.LastError, brokerIsDown)
 		require.Equal(t, "the dead letter was handled", s.entry(t, "dead").Resolution.Handled, false)
 
 		replied := s.entry(t, "replied")
 		require.Equal(t, "the other event is unchanged", replied.Resolution == nil && len(replied.Outputs) == 1, true)
 
-		calls := s.broker.calls.Load()
-		_, err = s.ib.Middleware(s.invoice)(message.NewMessage("e1", nil))
-		require.OK(t, err)
-		require.Equal(t, "publishes after a redelivery", s.broker.calls.Load(), calls)
+		calls := s.broker.Calls()
+		s.handle(t, "e1", s.invoice)
+		require.Equal(t, "publishes after a redelivery", s.broker.Calls(), calls)
 	})
 	testdb.ForEachDialect(t, "are discarded with their copy under a former identity", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
@@ -224,17 +208,12 @@ func TestUnpublishedOutputs(t *testing.T) {
 	testdb.ForEachDialect(t, "are discarded with a stored message, unless a worker has it", func(t *testing.T, db *testdb.DB) {
 		s, broker := newSender(t, db), running.NewBroker()
 
-		sub, err := s.ib.Subscriber("billing", broker, inbox.WithBackoff(2*time.Hour, 2*time.Hour),
+		stored, _ := fixture.Subscribe(t, s.ib, broker, inbox.WithBackoff(2*time.Hour, 2*time.Hour),
 			inbox.WithOrderingKey(func(*message.Message) string { return "order" }))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-		stored, err := sub.Subscribe(t.Context(), "orders")
-		require.OK(t, err)
 		broker.DeliverIDs(t, "e1", "e2")
 
 		first := require.Await(t, "the first message", stored)
-		_, err = s.ib.Middleware(s.invoice)(first)
+		_, err := s.ib.Middleware(s.invoice)(first)
 		require.ErrorNames(t, err, brokerIsDown)
 		require.Eventually(t, "the failure is recorded", func() bool { return len(s.unpublished(t)) == 1 })
 		require.Equal(t, "discarded while leased", s.discard(t, "e1"), 0)
@@ -246,7 +225,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 
 		e := s.entry(t, "e1")
 		require.Equal(t, "state, handled, outputs", fmt.Sprint(e.State, " ", e.Resolution.Handled, len(e.Outputs)), "processed true 0")
-		requireHas(t, e.LastError, brokerIsDown)
+		require.Contains(t, e.LastError, brokerIsDown)
 
 		next := require.Await(t, "the next message of the ordering key", stored)
 		require.Equal(t, "next", next.UUID, "e2")
@@ -263,7 +242,7 @@ func TestUnpublishedOutputs(t *testing.T) {
 		require.Equal(t, "stats", u, inbox.UnpublishedStats{Consumer: "billing", Events: 2000, Oldest: u.Oldest, LastError: "error 2100", AtLeast: true})
 
 		out, _ := s.run(t, done, "status")
-		requireHas(t, out, "2000+")
+		require.Contains(t, out, "2000+")
 
 		out, _ = s.run(t, done, "unpublished", "--json", "--limit=0")
 		require.Equal(t, "lines", strings.Count(out, "\n"), 2100)
@@ -278,11 +257,11 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 	testdb.ForEach(t, pgxAndSQLite, "are in the status, and fail a probe once they are old", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
 		out, _ := s.run(t, done, "status", "--json")
-		requireHas(t, out, `"unpublished":[]`)
+		require.Contains(t, out, `"unpublished":[]`)
 
 		s.fail(t, "e1", "e2")
 		out, _ = s.run(t, done, "status", "--fail-if-stale=1h")
-		requireHas(t, out, "inbox unpublished\n", "billing   2 ", brokerIsDown)
+		require.Contains(t, out, "inbox unpublished\n", "billing   2 ", brokerIsDown)
 
 		s.ageByTwoHours(t)
 		out, complaint := s.run(t, negative, "status", "--fail-if-stale=1h", "--json")
@@ -296,7 +275,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 
 		for _, args := range [][]string{{"status"}, {"unpublished"}, {"show", "e1"}} {
 			out, _ = s.run(t, done, args...)
-			requireHas(t, out, "the process stopped before it published", "a redelivery, or ib.Plugin")
+			require.Contains(t, out, "the process stopped before it published", "a redelivery, or ib.Plugin")
 		}
 	})
 	testdb.ForEach(t, pgxAndSQLite, "are listed, shown, kept by a purge, and discarded only by name", func(t *testing.T, db *testdb.DB) {
@@ -308,11 +287,10 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		s.ageByTwoHours(t)
 		s.fail(t, "e2", "e3")
 
-		s.broken = false
-		s.deliver(t, "fine")
+		s.process(t, "fine")
 
 		out, warning := s.run(t, done, "unpublished", "--limit=1")
-		requireHas(t, out, keyOf("e1")+"  2h", brokerIsDown)
+		require.Contains(t, out, keyOf("e1")+"  2h", brokerIsDown)
 		requireLine(t, warning, "there are more")
 
 		out, _ = s.run(t, done, "unpublished", "--older-than=1h", "--json")
@@ -322,19 +300,19 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		s.run(t, usage, "unpublished", "--limit=-1")
 
 		out, _ = s.run(t, done, "show", "e1")
-		requireHas(t, out, "processed, its messages wait to be published", "waits since", brokerIsDown, "invoice-e1, 6 bytes, to topic invoices")
+		require.Contains(t, out, "processed, its messages wait to be published", "waits since", brokerIsDown, "invoice-e1, 6 bytes, to topic invoices")
 		require.Equal(t, "a payload is shown", strings.Contains(out, "secret"), false)
 
 		out, _ = s.run(t, done, "show", "fine")
-		requireHas(t, out, "state         processed\n", "published messages are not kept")
+		require.Contains(t, out, "state         processed\n", "published messages are not kept")
 
 		_, complaint = s.run(t, negative, "discard", "e1", "fine")
 		requireLine(t, complaint, `"fine"`, "nothing was discarded")
 		s.run(t, negative, "discard", "--all", "--yes")
 
 		out, warning = s.run(t, done, "purge", "--older-than=0s", "--yes")
-		requireHas(t, out, "1 purged")
-		requireHas(t, warning, "kept 3 old events", "inbox unpublished")
+		require.Contains(t, out, "1 purged")
+		require.Contains(t, warning, "kept 3 old events", "inbox unpublished")
 
 		_, warning = s.run(t, done, "purge", "--older-than=30d", "--yes")
 		require.Equal(t, "warning about young events", warning, "")
@@ -342,7 +320,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		out, _ = s.run(t, done, "discard", "e1", "--reason=sent by hand")
 		requireLine(t, out, "1 discarded")
 		out, _ = s.run(t, done, "show", "e1")
-		requireHas(t, out, "discarded after it was handled, outputs not published", "sent by hand", brokerIsDown)
+		require.Contains(t, out, "discarded after it was handled, outputs not published", "sent by hand", brokerIsDown)
 
 		list, _ := s.run(t, done, "unpublished", "--json")
 		discard := s.command("discard", "-")
@@ -353,7 +331,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 	})
 	testdb.ForEach(t, pgxAndSQLite, "of a dead letter are discarded once", func(t *testing.T, db *testdb.DB) {
 		s := newSender(t, db)
-		s.deliver(t, "dead")
+		s.bury(t, "dead")
 		s.fail(t, "e1")
 		s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET key = (SELECT key FROM "+s.Table("inbox_outputs")+")") // as after a refusal
 
@@ -372,38 +350,33 @@ func TestAnUnpublishedPoisonCopyNamesItsDeadLetter(t *testing.T) {
 	orders := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	require.OK(t, orders.Publish("orders", message.NewMessage("e1", nil)))
 
-	sub, err := s.ib.Subscriber("billing", orders, inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(s.publisher, "poison"))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	delivered, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	delivered, _ := fixture.Subscribe(t, s.ib, orders, inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(s.publisher, "poison"))
 
 	msg := require.Await(t, "the order", delivered)
-	_, err = s.ib.Middleware(decline)(msg)
+	_, err := s.ib.Middleware(decline)(msg)
 	require.ErrorNames(t, err, "declined")
 	msg.Nack()
 	require.Eventually(t, "the copy waits", func() bool { return len(s.unpublished(t)) == 1 })
 
 	copyKey := s.unpublished(t)[0].Key.String()
-	deadKey := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+	deadKey := keyOf("e1")
 
 	for _, args := range [][]string{{"unpublished"}, {"show", copyKey}} {
 		out, _ := s.run(t, done, args...)
-		requireHas(t, out, "poison copy of e1", "copy of dead letter "+deadKey, brokerIsDown)
-		requireLacks(t, out, "processed")
+		require.Contains(t, out, "poison copy of e1", "copy of dead letter "+deadKey, brokerIsDown)
+		require.Lacks(t, out, "processed")
 	}
 
 	for _, path := range []string{"unpublished", "event?id=" + copyKey} {
 		page := s.page(t, path)
-		requireHas(t, page, "poison copy of e1", `href="event?id=`+deadKey+`"`, brokerIsDown)
-		requireLacks(t, page, "was handled")
+		require.Contains(t, page, "poison copy of e1", `href="event?id=`+deadKey+`"`, brokerIsDown)
+		require.Lacks(t, page, "was handled")
 	}
 
 	s.run(t, done, "discard", copyKey, "--yes")
 	require.Equal(t, "waiting copies", len(s.unpublished(t)), 0)
-	requireLacks(t, s.page(t, "event?id="+deadKey), "A poison copy")
+	require.Lacks(t, s.page(t, "event?id="+deadKey), "A poison copy")
 
 	out, _ := s.run(t, done, "show", deadKey)
-	requireHas(t, out, "dead since", "card <declined>")
+	require.Contains(t, out, "dead since", "card <declined>")
 }

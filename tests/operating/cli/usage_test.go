@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -59,10 +61,7 @@ func TestBadInput(t *testing.T) {
 		} {
 			out, complaint := s.run(t, usage, test.args...)
 			requireLine(t, complaint, test.word)
-
-			if out != "" {
-				t.Errorf("%v prints %q", test.args, out)
-			}
+			require.Equal(t, fmt.Sprint("the output of ", test.args), out, "")
 		}
 
 		_, complaint := s.run(t, usage, "archive", "search", "file:///tmp")
@@ -140,10 +139,7 @@ func TestTheDatabaseIsFound(t *testing.T) {
 			}
 
 			requireLine(t, string(out), "inbox:")
-
-			if strings.Contains(string(out), "hunter2") {
-				t.Errorf("%q is told as %q", dsn, out)
-			}
+			require.Lacks(t, string(out), "hunter2")
 		}
 
 		c := exec.Command(binary, "status", "--dsn", "sqlite:/no/such/file.db")

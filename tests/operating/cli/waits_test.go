@@ -139,12 +139,8 @@ func TestChecksEndAndNameTheCause(t *testing.T) {
 		s := newStation(t, db)
 		s.Exec(t, "ALTER TABLE "+s.Table("inbox_steps")+" ENABLE ROW LEVEL SECURITY")
 
-		indexing, err := s.BeginTx(t.Context(), nil) // blocks only writers, until the test ends
-		require.OK(t, err)
-
-		_, err = indexing.Exec("CREATE INDEX ON " + s.Table("inbox_payloads") + " (attempts)")
-		require.OK(t, err)
-		requireHas(t, s.giveUp(t, "doctor", `inbox_payloads" is locked`), "row-level security")
+		s.Hold(t, "CREATE INDEX ON "+s.Table("inbox_payloads")+" (attempts)") // blocks only writers, until the test ends
+		require.Contains(t, s.giveUp(t, "doctor", `inbox_payloads" is locked`), "row-level security")
 	})
 }
 
@@ -190,7 +186,7 @@ func TestALockedLedgerDelaysNoCommandThatDoesNotReadIt(t *testing.T) {
 
 		c := s.startCommand(t, 5*time.Second, "dead")
 		require.Equal(t, "exit code", require.Await(t, "the end", c.code), negative)
-		requireLacks(t, c.err.End(), "is locked")
+		require.Lacks(t, c.err.End(), "is locked")
 	})
 }
 
@@ -224,10 +220,8 @@ func TestShowFindsAnyOfManyConsumers(t *testing.T) {
 func TestTheConsoleAnswers(t *testing.T) {
 	t.Parallel()
 	forEachIncident(t, pgxAndMySQL, func(t *testing.T, i incident) {
-		all := func(*http.Request) bool { return true }
-		pages, err := console.New(i.ib, console.WithAuthorize(all), console.WithAuthorizeEdit(all),
-			console.WithAuthorizeCancel(all), console.WithAuthorizeErase(all))
-		require.OK(t, err)
+		pages := i.pages(t, console.WithAuthorize(anybody), console.WithAuthorizeEdit(anybody),
+			console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody))
 
 		i.begin()
 
@@ -242,15 +236,14 @@ func TestTheConsoleAnswers(t *testing.T) {
 				r := httptest.NewRequestWithContext(ctx, method, "/"+name+"?"+form, strings.NewReader(form))
 				r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 
-				answer := make(chan string, 1)
-
-				go func() {
+				answer := running.Go(func() string {
 					w := httptest.NewRecorder()
 					pages.ServeHTTP(w, r)
-					answer <- w.Body.String()
-				}()
 
-				requireHas(t, require.Await(t, name, answer), "database has not answered")
+					return w.Body.String()
+				})
+
+				require.Contains(t, require.Await(t, name, answer), "database has not answered")
 			}
 		}
 	})
@@ -261,8 +254,7 @@ func TestACopyWithinOneFileNeedsWAL(t *testing.T) {
 
 	db := testdb.Open(t, testdb.SQLite)
 	s := newStation(t, withoutWAL(t, db))
-	s.broken = false
-	s.deliver(t, "e1")
+	s.process(t, "e1")
 
 	copyTo := func(dsn string, wantCode int) string {
 		migrate := s.command("migrate", "--dsn", dsn)
