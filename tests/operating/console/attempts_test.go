@@ -2,7 +2,6 @@ package console_test
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -25,8 +25,8 @@ func consume(t *testing.T, db *testdb.DB, events int, handle message.NoPublishHa
 	t.Helper()
 
 	s, orders := consumeFrom(t, db, handle, opts...)
-	for i := range events {
-		orders.Deliver(t, message.NewMessage(fmt.Sprint("e", i), nil))
+	for _, id := range running.Numbered("e%d", events) {
+		orders.DeliverIDs(t, id)
 	}
 
 	return s
@@ -36,16 +36,9 @@ func consume(t *testing.T, db *testdb.DB, events int, handle message.NoPublishHa
 func consumeFrom(t *testing.T, db *testdb.DB, handle message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (site, running.Broker) {
 	t.Helper()
 
-	ib, router, orders := db.New(t), running.NewRouter(t), running.NewBroker()
+	s := open(t, db.New(t), console.WithAuthorize(anybody), console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody))
 
-	pages, err := console.New(ib, console.WithAuthorize(anybody), console.WithAuthorizeCancel(anybody), console.WithAuthorizeErase(anybody))
-	require.OK(t, err)
-
-	_, err = ib.AddConsumerHandler(router, "billing", "orders", orders, handle, append(opts, inbox.WithoutOrder())...)
-	require.OK(t, err)
-	running.Run(t, router)
-
-	return site{pages, ib}, orders
+	return s, fixture.Serve(t, s.ib, handle, append(opts, inbox.WithoutOrder())...)
 }
 
 func TestAFormOfAFailingConsumer(t *testing.T) {

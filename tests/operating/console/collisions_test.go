@@ -2,12 +2,12 @@ package console_test
 
 import (
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -17,19 +17,15 @@ func TestCollisionLettersHaveTheirOwnButton(t *testing.T) {
 	t.Parallel()
 
 	handler := func(*message.Message) error { return nil }
-	collide := func(t *testing.T, router *message.Router, orders running.Broker) {
+	collide := func(t *testing.T, orders running.Broker) {
 		t.Helper()
-
-		running.Run(t, router)
 		orders.Deliver(t, message.NewMessage("e1", []byte("placed")))
 		orders.Deliver(t, message.NewMessage("e1", []byte("paid")))
 	}
 
 	testdb.ForEachDialect(t, "which alone requeues them", func(t *testing.T, db *testdb.DB) {
-		s, orders, router := newSite(t, db), running.NewBroker(), running.NewRouter(t)
-		_, err := s.ib.AddConsumerHandler(router, "billing", "orders", orders, handler)
-		require.OK(t, err)
-		collide(t, router, orders)
+		s := newSite(t, db)
+		collide(t, fixture.Serve(t, s.ib, handler))
 
 		event := "event?id=" + testdb.Dead(t, s.ib)[0].Key.String()
 
@@ -56,14 +52,11 @@ func TestCollisionLettersHaveTheirOwnButton(t *testing.T) {
 	testdb.ForEachDialect(t, "which names the route under the middleware alone", func(t *testing.T, db *testdb.DB) {
 		s, orders, router := newSite(t, db), running.NewBroker(), running.NewRouter(t)
 		router.AddConsumerHandler("billing", "orders", orders, handler).AddMiddleware(s.ib.Middleware)
-		collide(t, router, orders)
+		running.Run(t, router)
+		collide(t, orders)
 
 		form := formOf(get(s, "dead"), "discard") // the page offers no requeue, but an older page may
-		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/requeue-collisions", strings.NewReader(form.Encode()))
-		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-
-		answer := httptest.NewRecorder()
-		s.ServeHTTP(answer, request)
+		answer := post(s, "requeue-collisions", form)
 		require.Equal(t, "status", answer.Code, http.StatusConflict)
 		require.Equal(t, "the route is named", strings.Contains(answer.Body.String(), "under a new id"), true)
 	})

@@ -1,7 +1,6 @@
 package console_test
 
 import (
-	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -25,12 +24,6 @@ func (s site) awaitState(t *testing.T, key inbox.Key, state inbox.State) {
 	require.Eventually(t, "the state "+string(state), func() bool {
 		return len(testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{key}, State: state})) == 1
 	})
-}
-
-// requireText fails unless a page has this text.
-func requireText(t *testing.T, page, text string) {
-	t.Helper()
-	require.ErrorNames(t, errors.New(page), text)
 }
 
 func TestAnErasureDoesNotWaitForAListedLetter(t *testing.T) {
@@ -59,7 +52,7 @@ func TestAnErasureDoesNotWaitForAListedLetter(t *testing.T) {
 
 		answer := post(s, "erase", formOf(get(s, "search?payload=ann"), "erase"))
 		require.Equal(t, "the status", answer.Code, http.StatusConflict)
-		requireText(t, answer.Body.String(), "is in a handler.")
+		require.Contains(t, answer.Body.String(), "is in a handler.")
 		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 2)
 	})
 }
@@ -87,8 +80,8 @@ func TestAnErasureNamesOtherConsumers(t *testing.T) {
 		s.awaitState(t, keyOf("e1"), inbox.StateLeased)
 
 		page := post(s, "erase", formOf(get(s, "search?consumer=billing"), "erase")).Body.String()
-		requireText(t, page, "Only 1 event could be erased")
-		requireText(t, page, "mailer")
+		require.Contains(t, page, "Only 1 event could be erased")
+		require.Contains(t, page, "mailer")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "whose handled letter keeps its original", func(t *testing.T, db *testdb.DB) {
@@ -102,7 +95,7 @@ func TestAnErasureNamesOtherConsumers(t *testing.T) {
 		s.awaitState(t, letter.Key, inbox.StateProcessed)
 		testdb.Bury(t, s.ib, "mailer", "orders", errBank, message.NewMessage("e1", nil))
 
-		requireText(t, get(s, submit(t, s, "erase", formOf(get(s, "search?consumer=mailer"), "erase"))), "holds data")
+		require.Contains(t, get(s, submit(t, s, "erase", formOf(get(s, "search?consumer=mailer"), "erase"))), "holds data")
 	})
 }
 
@@ -122,7 +115,7 @@ func TestAFormIsOutdatedByADeadLettersRequeue(t *testing.T) {
 
 		answer := post(s, "cancel", outdated)
 		require.Equal(t, "the status", answer.Code, http.StatusConflict)
-		requireText(t, answer.Body.String(), "was requeued")
+		require.Contains(t, answer.Body.String(), "was requeued")
 
 		result := submit(t, s, "cancel", formOf(get(s, "event?id=e0"), "cancel"))
 		require.Equal(t, "the current form cancels", strings.Contains(result, "cancelled=1"), true)

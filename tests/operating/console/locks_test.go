@@ -3,7 +3,6 @@ package console_test
 import (
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,21 +21,12 @@ func TestALockedTableIsNotCalledLarge(t *testing.T) {
 			db := testdb.Open(t, testdb.PGX)
 			s := newSite(t, db)
 
-			locking, err := db.BeginTx(t.Context(), nil)
-			require.OK(t, err)
-
-			defer func() { require.OK(t, locking.Rollback()) }()
-
-			_, err = locking.ExecContext(t.Context(), `LOCK TABLE `+db.Table("inbox")+`, `+db.Table("inbox_outputs"))
-			require.OK(t, err)
+			db.Hold(t, `LOCK TABLE `+db.Table("inbox")+`, `+db.Table("inbox_outputs"))
 
 			ctx := timing.WithPatience(t.Context(), 4*time.Second) // longer than a scan may take
 			response := httptest.NewRecorder()
 			s.ServeHTTP(response, httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil))
-
-			if page := response.Body.String(); !strings.Contains(page, "A table may be locked") {
-				t.Errorf("the page blames another cause:\n%s", page)
-			}
+			require.Contains(t, response.Body.String(), "A table may be locked")
 		})
 	}
 }

@@ -20,8 +20,7 @@ func withDeadLetters(t *testing.T, letters int) (http.Handler, *testdb.DB) {
 	t.Helper()
 
 	db := testdb.Open(t, testdb.PGX)
-	handler, err := console.New(db.New(t), console.WithAuthorize(func(*http.Request) bool { return true }))
-	require.OK(t, err)
+	handler := open(t, db.New(t), console.WithAuthorize(anybody))
 
 	db.Exec(t, `INSERT INTO `+db.Table("inbox")+` (key, consumer, source, event_id, event_type)
 		SELECT md5(i::text)::uuid, 'mailer', 'orders', 'event-' || i, '' FROM generate_series(1, $1::int) AS i`, letters)

@@ -27,10 +27,7 @@ func TestEachPageOnEachDatabase(t *testing.T) {
 
 		shows := func(path, want string) {
 			t.Helper()
-
-			if page := get(s, path); !strings.Contains(page, want) {
-				t.Errorf("no %q in /%s:\n%s", want, path, page)
-			}
+			require.Contains(t, get(s, path), want)
 		}
 
 		for path, want := range map[string]string{

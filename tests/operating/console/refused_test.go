@@ -2,7 +2,6 @@ package console_test
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -33,12 +32,10 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		err := service.Handle("e1", func(context.Context) error { return service.Write(context.Background(), "e1") })
 		require.ErrorIs(t, err, inbox.ErrRefused)
 
-		always := func(*http.Request) bool { return true }
-		handler, err := console.New(service.Inbox, console.WithAuthorize(always), console.WithAuthorizeErase(always),
-			console.WithAuthorizePayloads(always), console.WithAuthorizeEdit(always))
-		require.OK(t, err)
+		s = open(t, service.Inbox, console.WithAuthorize(anybody), console.WithAuthorizeErase(anybody),
+			console.WithAuthorizePayloads(anybody), console.WithAuthorizeEdit(anybody))
 
-		return site{handler, service.Inbox}, "event?id=" + testdb.Dead(t, service.Inbox)[0].Key.String(), func() {
+		return s, "event?id=" + testdb.Dead(t, service.Inbox)[0].Key.String(), func() {
 			require.OK(t, service.Handle("e1", func(ctx context.Context) error { return service.Write(ctx, "e1") }))
 			db.RequireOnce(t, "e1")
 		}
@@ -48,19 +45,9 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		t.Helper()
 
 		page := get(s, path)
-		for _, text := range wanted {
-			if !strings.Contains(page, text) {
-				t.Errorf("/%s lacks %q", path, text)
-			}
-		}
-
-		for _, text := range []string{
-			`action="requeue`, `href="edit`, "ollision letter", "but another payload", "rejected", "A redelivery is skipped", "never be handled",
-		} {
-			if strings.Contains(page, text) {
-				t.Errorf("/%s has %q", path, text)
-			}
-		}
+		require.Contains(t, page, wanted...)
+		require.Lacks(t, page,
+			`action="requeue`, `href="edit`, "ollision letter", "but another payload", "rejected", "A redelivery is skipped", "never be handled")
 	}
 
 	testdb.ForEachDialect(t, "is counted and named, with advice instead of a requeue", func(t *testing.T, db *testdb.DB) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -32,9 +33,8 @@ func newShop(t *testing.T, db *testdb.DB) shop {
 	t.Helper()
 	db.SetTiming(t, func(d *timing.Durations) { d.Erase = time.Millisecond })
 
-	s, router := shop{newSite(t, db), running.NewBroker(), make(chan struct{}, 1)}, running.NewRouter(t)
-
-	_, err := s.ib.AddConsumerHandler(router, "billing", "orders", s.orders, func(msg *message.Message) error {
+	s := shop{site: newSite(t, db), started: make(chan struct{}, 1)}
+	s.orders = fixture.Serve(t, s.ib, func(msg *message.Message) error {
 		if string(msg.Payload) == "slow" {
 			s.started <- struct{}{}
 			<-t.Context().Done()
@@ -42,8 +42,6 @@ func newShop(t *testing.T, db *testdb.DB) shop {
 
 		return nil
 	}, inbox.WithoutOrder())
-	require.OK(t, err)
-	running.Run(t, router)
 
 	s.deliver(t, "placed")
 	require.Eventually(t, "e1 is handled", func() bool { return strings.Contains(get(s, "event?id=e1"), "<b>Processed</b>") })

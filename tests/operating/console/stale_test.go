@@ -2,7 +2,6 @@ package console_test
 
 import (
 	"errors"
-	"net/http"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -11,20 +10,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-func anybody(*http.Request) bool { return true }
-
-type downBroker struct{}
-
-func (downBroker) Publish(string, ...*message.Message) error {
-	return errors.New("the topic is missing")
-}
-
-func (downBroker) Close() error { return nil }
 
 func TestErasingErrorsSparesAnEventThatHasCommittedSince(t *testing.T) {
 	t.Parallel()
@@ -32,11 +22,9 @@ func TestErasingErrorsSparesAnEventThatHasCommittedSince(t *testing.T) {
 	db := testdb.Open(t, testdb.PGX)
 	ib, router, orders := db.New(t), running.NewRouter(t), running.NewBroker()
 
-	invoices, err := ib.Publisher("invoices", downBroker{})
-	require.OK(t, err)
+	invoices := fixture.NewPublisher(t, ib, "invoices", running.Failing(errors.New("the topic is missing")))
 
-	site, err := console.New(ib, console.WithAuthorizeErase(anybody))
-	require.OK(t, err)
+	site := open(t, ib, console.WithAuthorizeErase(anybody))
 
 	var isFixed atomic.Bool
 
@@ -79,14 +67,9 @@ func TestPausingWhileATableIsLocked(t *testing.T) {
 	db := testdb.Open(t, testdb.PGX)
 	ib := db.New(t)
 
-	site, err := console.New(ib, console.WithAuthorize(anybody))
-	require.OK(t, err)
+	site := open(t, ib, console.WithAuthorize(anybody))
 
-	locking, err := db.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-
-	_, err = locking.ExecContext(t.Context(), `LOCK TABLE `+db.Table("inbox_payloads"))
-	require.OK(t, err)
+	locking := db.Hold(t, `LOCK TABLE `+db.Table("inbox_payloads"))
 
 	submit(t, site, "pause", url.Values{"consumer": {"billing"}})
 	require.OK(t, locking.Rollback())

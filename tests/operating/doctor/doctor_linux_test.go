@@ -13,10 +13,8 @@ import (
 
 func start(t *testing.T, engine testdb.Engine, server servers.Server) *testdb.DB {
 	t.Helper()
-	require.OK(t, server.Start(t.Context()))
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
 
-	return testdb.OpenOn(t, engine, server.Addr())
+	return testdb.OpenOn(t, engine, servers.StartPrivate(t, server).Addr())
 }
 
 func TestCheckOfPostgres(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -57,13 +57,7 @@ func hintsOf(t *testing.T, ib *inbox.Inbox) (names []string) {
 
 func requireFinding(t *testing.T, ib *inbox.Inbox, name string, words ...string) {
 	t.Helper()
-
-	texts := check(t, ib)
-	for _, word := range words {
-		if !strings.Contains(texts[name], word) {
-			t.Fatalf("no finding %s with %q in %q", name, word, texts)
-		}
-	}
+	require.Contains(t, check(t, ib)[name], words...)
 }
 
 func requireNames(t *testing.T, ib *inbox.Inbox, want ...string) {
@@ -116,11 +110,7 @@ func TestCheck(t *testing.T) {
 	testdb.ForEach(t, engines, "finds an unknown driver", func(t *testing.T, db *testdb.DB) {
 		require.Equal(t, "with a known driver", check(t, db.New(t))["driver"], "")
 
-		pool := sql.OpenDB(opaque{db})
-		defer pool.Close()
-
-		ib, err := inbox.New(pool, db.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(watermill.NopLogger{}))
-		require.OK(t, err)
+		ib := db.WithPool(t, sql.OpenDB(opaque{db})).NewUnmigrated(t, inbox.WithLogger(watermill.NopLogger{}))
 		requireFinding(t, ib, "driver", "hiddenConn", "Unwrap")
 	})
 
@@ -130,9 +120,7 @@ func TestCheck(t *testing.T) {
 		require.Equal(t, "its hint", hintsOf(t, operator), []string{"retention"})
 		requireFinding(t, service, "upkeep", "ib.Run")
 
-		stopped := make(chan error, 1)
-		go func() { stopped <- service.Run(t.Context()) }()
-		t.Cleanup(func() { require.OK(t, <-stopped) })
+		fixture.StartUpkeep(t, service)
 
 		require.Eventually(t, "the hint and the finding are gone", func() bool { return hintsOf(t, operator) == nil && check(t, service)["upkeep"] == "" })
 	})
@@ -154,15 +142,12 @@ func TestCheck(t *testing.T) {
 		requireFinding(t, ib, "paused", `"billing"`, "inbox resume")
 		require.OK(t, ib.Resume(t.Context(), "billing"))
 
-		sub, err := ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil), inbox.WithConcurrency(1))
-		require.OK(t, err)
-		messages, err := sub.Subscribe(t.Context(), "orders")
-		require.OK(t, err)
+		messages, stop := fixture.Subscribe(t, ib, gochannel.NewGoChannel(gochannel.Config{}, nil), inbox.WithConcurrency(1))
 
 		first := require.Await(t, "the first message", messages)
 		require.Equal(t, "with a busy worker and a backlog", check(t, ib)["unserved-messages"], "")
 		first.Ack()
 		require.Await(t, "the second message", messages).Ack()
-		require.OK(t, sub.Close())
+		stop()
 	})
 }

@@ -1,12 +1,10 @@
 package doctor_test
 
 import (
-	"context"
 	"database/sql"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -38,13 +36,7 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 		db.Exec(t, "UPDATE watermill_offsets_outbox SET last_processed_transaction_id = '9000000000'")
 		requireFinding(t, ib, "outbox", "watermill_offsets_outbox")
 
-		var upkeep sync.WaitGroup
-		defer upkeep.Wait()
-
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-
-		upkeep.Go(func() { require.OK(t, ib.Run(ctx)) })
+		fixture.StartUpkeep(t, ib)
 		require.Eventually(t, "an error log that names the table", func() bool {
 			return slices.ContainsFunc(log.Errors(), func(line watermill.CapturedMessage) bool {
 				return strings.Contains(line.Err.Error(), "watermill_offsets_outbox")

@@ -242,24 +242,17 @@ func TestALockedRecordIsForgottenWhenItIsFree(t *testing.T) {
 		s := newView(t, db)
 		deliver(t, s, "locked", "free")
 
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		defer tx.Rollback() //nolint:errcheck // only for a failed test
-
 		key := "'" + keyOf("locked").String() + "'"
 		if db.Engine.Dialect == inbox.MySQL {
 			key = "X" + strings.ReplaceAll(key, "-", "")
 		}
 
-		require.OK(t, tx.QueryRowContext(t.Context(), "SELECT 1 FROM "+db.Inbox()+" AS l WHERE l.key = "+key+" FOR UPDATE").Scan(new(int)))
-
-		forgotten := make(chan int64, 1)
-
-		go func() {
+		tx := db.Hold(t, "SELECT 1 FROM "+db.Inbox()+" AS l WHERE l.key = "+key+" FOR UPDATE")
+		forgotten := running.Go(func() int64 {
 			result, _ := s.Inbox.ForgetWindow(t.Context(), everything)
-			forgotten <- result.Events
-		}()
+
+			return result.Events
+		})
 
 		require.Eventually(t, "the free record is forgotten", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Inbox()) == 1 })
 		require.Equal(t, "the replay meanwhile", deliver(t, s, "free"), []string{"free"})

@@ -57,7 +57,7 @@ type savepoint struct {
 func (s savepoint) Commit() error   { return s.in.exec("RELEASE SAVEPOINT " + s.name) }
 func (s savepoint) Rollback() error { return s.in.exec("ROLLBACK TO SAVEPOINT " + s.name) }
 
-func inOneTransaction(t *testing.T, db *testdb.DB) *sql.DB {
+func inOneTransaction(t *testing.T, db *testdb.DB) *testdb.DB {
 	t.Helper()
 
 	conn, err := db.Driver().Open(db.DSN)
@@ -66,10 +66,7 @@ func inOneTransaction(t *testing.T, db *testdb.DB) *sql.DB {
 	shared := &oneTransaction{Conn: conn}
 	require.OK(t, shared.exec("BEGIN"))
 
-	pool := sql.OpenDB(shared)
-	t.Cleanup(func() { require.OK(t, pool.Close()) }) // also closes conn, through the connector
-
-	return pool
+	return db.WithPool(t, sql.OpenDB(shared)) // the pool also closes conn, through the connector
 }
 
 // The advice is in docs/testing.md. The problem is reported in go-txdb 55.
@@ -99,11 +96,7 @@ func TestOverlappingEventsNeedTransactionsOfTheirOwn(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "and one shared transaction loses a commit", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
-
-		shared := *db
-		shared.DB = inOneTransaction(t, db)
-
-		require.Equal(t, "effects", effectsBesideAFailure(t, &shared), 0)
+		require.Equal(t, "effects", effectsBesideAFailure(t, inOneTransaction(t, db)), 0)
 	})
 
 	testdb.ForEach(t, testdb.Servers, "as in a test's own schema", func(t *testing.T, db *testdb.DB) {

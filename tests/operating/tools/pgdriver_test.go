@@ -22,11 +22,9 @@ func TestAQuerysTimeoutOnPgdriver(t *testing.T) {
 
 	// query runs a slow query with a timeout in a handler. It returns the query's time and the attempt's error.
 	query := func(t *testing.T, db *testdb.DB, slow time.Duration, wrap func(context.Context) context.Context) (took time.Duration, err error) {
-		pool := *db
-		pool.DB = sql.OpenDB(pgdriver.NewConnector(pgdriver.WithDSN(db.DSN), pgdriver.WithReadTimeout(require.Patience)))
-		t.Cleanup(func() { require.OK(t, pool.Close()) })
+		pool := db.WithPool(t, sql.OpenDB(pgdriver.NewConnector(pgdriver.WithDSN(db.DSN), pgdriver.WithReadTimeout(require.Patience))))
 
-		s := fixture.New(t, &pool, fixture.Consumer("billing"))
+		s := fixture.New(t, pool, fixture.Consumer("billing"))
 
 		err = s.Handle("order-1", func(ctx context.Context) error {
 			limited, cancel := context.WithTimeout(wrap(ctx), timeout)

@@ -12,7 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,18 +22,14 @@ func failAnEvent(t *testing.T, backoff time.Duration) *atomic.Int32 {
 	db := testdb.Open(t, testdb.SQLite)
 	db.SetDuration(t, "Poll", backoff)
 
-	attempts, orders, router := new(atomic.Int32), running.NewBroker(), running.NewRouter(t)
-
-	_, err := fixture.New(t, db).Inbox.AddConsumerHandler(router, "billing", "orders", orders, func(*message.Message) error {
+	attempts := new(atomic.Int32)
+	orders := fixture.Serve(t, fixture.New(t, db).Inbox, func(*message.Message) error {
 		if attempts.Add(1) == 1 {
 			return errors.New("the first attempt fails")
 		}
 
 		return nil
 	}, inbox.WithBackoff(backoff, backoff), inbox.WithLease(time.Hour))
-	require.OK(t, err)
-
-	running.Run(t, router)
 	orders.DeliverIDs(t, "order-1")
 
 	return attempts

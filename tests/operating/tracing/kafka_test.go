@@ -22,6 +22,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/otelinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -55,8 +56,7 @@ func newService(t *testing.T, db *testdb.DB) *service {
 
 	s.Service = fixture.New(t, db, inbox.WithHooks(s.Hooks()))
 
-	addr, err := servers.FromEnv("kafka")
-	require.OK(t, err)
+	addr := servers.Addr(t, "kafka")
 
 	config := wmkafka.DefaultSaramaSubscriberConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
@@ -67,11 +67,7 @@ func newService(t *testing.T, db *testdb.DB) *service {
 	}, watermill.NopLogger{})
 	require.OK(t, err)
 
-	publisher, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{addr}}, watermill.NopLogger{})
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, publisher.Close()) })
-
-	s.publisher = s.Publisher(publisher)
+	s.publisher = s.Publisher(clients.KafkaPublisher(t))
 
 	return s
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/metrics"
 	"github.com/watermill-inbox/inbox/otelinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -59,10 +60,10 @@ func newTracedShop(t *testing.T, engine testdb.Engine, open func(driverName, dsn
 	observed, err := otelsql.Register(engine.Driver, otelsql.WithTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSyncer(s.calls))))
 	require.OK(t, err)
 
-	pool := *s.DB
-	pool.DB, err = open(observed, s.DSN)
+	traced, err := open(observed, s.DSN)
 	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pool.Close()) })
+
+	pool := s.WithPool(t, traced)
 
 	pool.SetTiming(t, func(d *timing.Durations) {
 		const often = 30 * time.Millisecond
@@ -79,8 +80,7 @@ func newTracedShop(t *testing.T, engine testdb.Engine, open func(driverName, dsn
 	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
 	m.Watch(s.ib)
 
-	s.events, err = s.ib.Publisher("events", running.NewPubSub(t))
-	require.OK(t, err)
+	s.events = fixture.NewPublisher(t, s.ib, "events", running.NewPubSub(t))
 
 	s.router.AddPlugin(s.ib.Plugin)
 	s.mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
@@ -254,9 +254,7 @@ func TestASpanInTheRoutersContextLetsThePollsPassTheFilter(t *testing.T) {
 	span.End()
 	s.exported.Reset()
 
-	stopped := make(chan error, 1)
-
-	go func() { stopped <- s.router.Run(ctx) }()
+	stopped := running.Go(func() error { return s.router.Run(ctx) })
 
 	require.Await(t, "the router", s.router.Running())
 
