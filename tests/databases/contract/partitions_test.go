@@ -9,6 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // period has the events with ordinary keys; see keyRanges.
@@ -174,8 +175,7 @@ func dropBesideConsumer(w *world) (store.Keys, error) {
 	consumer := w.begin("LOCK TABLE ONLY {ledger} IN ROW EXCLUSIVE MODE")
 	defer func() { _ = consumer.Rollback() }()
 
-	done := make(chan error, 1)
-	go func() { done <- postgres.Engine{}.DropPartition(w.ctx, w.runWithArrival(0, ""), period) }()
+	done := running.Go(func() error { return postgres.Engine{}.DropPartition(w.ctx, w.runWithArrival(0, ""), period) })
 
 	w.db.AwaitLock(w.t, "LOCK%"+w.db.Schema+"%")
 

@@ -48,8 +48,7 @@ func loseDeadlockIn(t *testing.T, db *testdb.DB, run func(statement string) erro
 	require.OK(t, runInOther(updateAccounts+"id > 1"))
 	require.OK(t, run(updateAccounts+"id = 1"))
 
-	waited := make(chan error, 1)
-	go func() { waited <- runInOther(updateAccounts + "id = 1") }()
+	waited := running.Go(func() error { return runInOther(updateAccounts + "id = 1") })
 
 	err = run(statement)
 
@@ -59,12 +58,7 @@ func loseDeadlockIn(t *testing.T, db *testdb.DB, run func(statement string) erro
 	return err
 }
 
-// executor is a *sql.Tx or a *sql.DB.
-type executor interface {
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
-}
-
-func runIn(ctx context.Context, target executor) func(statement string) error {
+func runIn(ctx context.Context, target testdb.Execer) func(statement string) error {
 	return func(statement string) error {
 		_, err := target.ExecContext(ctx, statement)
 
@@ -77,9 +71,8 @@ func writeAfter(db *testdb.DB, before func(tx *sql.Tx)) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		tx, _ := inbox.TxFromContext(msg.Context())
 		before(tx)
-		_, err := write(db, msg)
 
-		return nil, err
+		return nil, write(db, msg)
 	}
 }
 
@@ -120,7 +113,7 @@ func TestHandlerThatIgnoresADeadlock(t *testing.T) {
 		t.Parallel()
 
 		db := openWithAccounts(t)
-		elsewhere := db.New(t, fixture.Consumer("billing")).Middleware(writeAfter(db, func(*sql.Tx) {}))
+		elsewhere := db.New(t, fixture.Consumer("billing")).Middleware(writing(db))
 
 		_, err := db.New(t, fixture.Consumer("billing")).Middleware(writeAfter(db, func(tx *sql.Tx) {
 			loseDeadlock(t, db, tx)

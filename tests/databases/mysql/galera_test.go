@@ -98,11 +98,9 @@ func startWithoutLocks(t *testing.T, db *testdb.DB, errorNumber int) (s *fixture
 	connector, err := mysql.NewConnector(config)
 	require.OK(t, err)
 
-	limited := *db
-	limited.DB = sql.OpenDB(connector)
-	t.Cleanup(func() { require.OK(t, limited.Close()) })
+	limited := db.WithPool(t, sql.OpenDB(connector))
 
-	return fixture.New(t, &limited, fixture.Consumer("billing")), refusals
+	return fixture.New(t, limited, fixture.Consumer("billing")), refusals
 }
 
 func rebuildWithoutLocks(t *testing.T, errorNumber int) {

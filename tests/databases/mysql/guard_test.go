@@ -101,7 +101,7 @@ func TestRollbackUnderInboxDB(t *testing.T) {
 				if calls == 1 {
 					_ = run(insertEffect(msg.UUID))
 				} else {
-					_, _ = write(db, msg) // asks for the transaction only after its end
+					_ = write(db, msg) // asks for the transaction only after its end
 				}
 
 				return nil, nil
@@ -155,8 +155,7 @@ func TestConnectionIsLostBeforeTheGuardEngages(t *testing.T) {
 		})
 		require.Equal(t, "Raw has failed", err != nil, true)
 
-		_, err = write(db, msg)
-		require.ErrorIs(t, err, sql.ErrTxDone)
+		require.ErrorIs(t, write(db, msg), sql.ErrTxDone)
 
 		return nil, nil
 	}), "e1")
@@ -182,9 +181,8 @@ func TestTransactionIsRequestedWhileRowsAreOpen(t *testing.T) {
 		}
 
 		require.OK(t, rows.Err())
-		_, err = write(db, msg)
 
-		return nil, err
+		return nil, write(db, msg)
 	}), "e1")
 
 	require.Equal(t, "failures", failures, 0)
@@ -236,12 +234,11 @@ func TestWrapperAsksForTheTransactionDuringAStatement(t *testing.T) {
 	require.OK(t, err)
 	defer ib.DB().Close()
 
-	failures := make(chan int)
-	go func() {
-		failures <- deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	failures := running.Go(func() int {
+		return deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return nil, runIn(msg.Context(), ib.DB())(insertEffect(msg.UUID))
 		}), "e1")
-	}()
+	})
 
 	require.Equal(t, "failures", require.Await(t, "the handler", failures), 0)
 	require.Equal(t, "the hook has seen the transaction", connector.sawTx.Load(), true)

@@ -3,10 +3,9 @@
 package mysql_test
 
 import (
-	"context"
-	"database/sql"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -28,16 +27,21 @@ func open(t *testing.T) *testdb.DB {
 	return testdb.OpenWithEffects(t, testdb.MySQL)
 }
 
-// write writes the effect of an event with the transaction of its handler.
-func write(db *testdb.DB, msg *message.Message) (*sql.Tx, error) {
+// write writes the effect of an event with the transaction of its handler. Unlike the kit's statement, it needs no ANSI_QUOTES.
+func write(db *testdb.DB, msg *message.Message) error {
 	tx, ok := inbox.TxFromContext(msg.Context())
 	if !ok {
-		return nil, errors.New("no transaction")
+		return errors.New("no transaction")
 	}
 
 	_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+db.Schema+".effects (event) VALUES (?)", msg.UUID)
 
-	return tx, err
+	return err
+}
+
+// writing returns a handler that only writes its effect.
+func writing(db *testdb.DB) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg) }
 }
 
 // deliver delivers events at the same time, each until it is acked, and returns how often that failed.
@@ -45,23 +49,18 @@ func deliver(t *testing.T, handler message.HandlerFunc, ids ...string) (failures
 	t.Helper()
 
 	var (
-		all sync.WaitGroup
-		mu  sync.Mutex
+		all    sync.WaitGroup
+		failed atomic.Int64
 	)
 
 	for _, id := range ids {
 		all.Go(func() {
 			for range 5 {
-				msg := message.NewMessage(id, nil)
-				msg.SetContext(context.Background())
-
-				if _, err := handler(msg); err == nil {
+				if _, err := handler(message.NewMessage(id, nil)); err == nil {
 					return
 				}
 
-				mu.Lock()
-				failures++
-				mu.Unlock()
+				failed.Add(1)
 			}
 
 			t.Errorf("%s is not acked after five deliveries", id)
@@ -70,7 +69,7 @@ func deliver(t *testing.T, handler message.HandlerFunc, ids ...string) (failures
 
 	all.Wait()
 
-	return failures
+	return int(failed.Load())
 }
 
 func TestHandlerThatCreatesATable(t *testing.T) {
@@ -83,8 +82,9 @@ func TestHandlerThatCreatesATable(t *testing.T) {
 			db := open(t)
 			ib := db.New(t, fixture.Consumer("billing"), inbox.WithBatching(batching))
 			deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				tx, err := write(db, msg)
+				err := write(db, msg)
 				if err == nil && msg.UUID == "e3" {
+					tx, _ := inbox.TxFromContext(msg.Context())
 					_, err = tx.ExecContext(msg.Context(), "CREATE TABLE made (id integer)")
 				}
 
@@ -99,9 +99,7 @@ func TestHandlerThatCreatesATable(t *testing.T) {
 func openOnPrivateServer(t *testing.T) (*testdb.DB, *servers.MariaDB) {
 	t.Helper()
 
-	server := servers.NewMariaDB(t.TempDir())
-	require.OK(t, server.Start(t.Context()))
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
+	server := servers.StartPrivate(t, servers.NewMariaDB(t.TempDir()))
 
 	db := testdb.OpenOn(t, testdb.MySQL, server.Addr())
 	db.EffectsTable(t)

@@ -9,33 +9,22 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// prefetchingBroker delivers without waiting for acks, so a backlog is stored in a few transactions.
-type prefetchingBroker chan *message.Message
-
-func (b prefetchingBroker) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
-	context.AfterFunc(ctx, func() { close(b) })
-
-	return b, nil
-}
-
-func (prefetchingBroker) Close() error { return nil }
-
 // queue is a subscription in store-then-process mode.
 type queue struct {
-	broker   prefetchingBroker
+	broker   running.Broker
 	messages <-chan *message.Message
 }
 
 func subscribe(t *testing.T, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *queue {
 	t.Helper()
 
-	broker := make(prefetchingBroker)
+	broker := running.NewBroker()
 	sub, err := ib.Subscriber("billing", broker, opts...)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	messages, err := sub.Subscribe(context.WithoutCancel(t.Context()), "orders")
 	require.OK(t, err)
@@ -43,6 +32,7 @@ func subscribe(t *testing.T, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *q
 	return &queue{broker, messages}
 }
 
+// publish does not wait for acks, so a backlog is stored in a few transactions.
 func (q *queue) publish(ids ...string) {
 	for _, id := range ids {
 		q.broker <- message.NewMessage(id, nil)

@@ -6,11 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -25,11 +24,7 @@ func TestServerThatGoesAway(t *testing.T) {
 	service := testdb.Reopen(t, db.Engine, "billing"+db.DSN[len("root"):], db.Schema)
 	logger := fixture.NewLog()
 	ib := service.New(t, fixture.Consumer("billing"), inbox.WithLogger(logger))
-	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		_, err := write(db, msg)
-
-		return nil, err
-	})
+	handler := ib.Middleware(writing(db))
 
 	require.Equal(t, "failures", deliver(t, handler, "e1"), 0)
 
@@ -46,8 +41,7 @@ func TestServerThatGoesAway(t *testing.T) {
 		name := outage.name
 		outage.begin()
 
-		failures := make(chan int, 1)
-		go func() { failures <- deliver(t, handler, name+"1", name+"2", name+"3") }()
+		failures := running.Go(func() int { return deliver(t, handler, name+"1", name+"2", name+"3") })
 
 		require.Eventually(t, "it says that it waits", func() bool { return len(logger.Errors()) > i })
 		require.Equal(t, "deliveries that ended while it was "+name, len(failures), 0)

@@ -1,6 +1,7 @@
 package mysql_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -74,12 +75,11 @@ func TestSafeUpdateModeRefusesOnlyAHandlersStatements(t *testing.T) {
 	require.Equal(t, "rows of published outputs", db.Count(t, "inbox_outputs"), 0)
 	require.OK(t, ib.Ready(t.Context()))
 
-	_, err = ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		tx, _ := inbox.TxFromContext(msg.Context())
-		_, err := tx.ExecContext(msg.Context(), "DELETE FROM effects")
+	err = fixture.Handle(ib, message.NewMessage("e2", nil), func(ctx context.Context) error {
+		tx, _ := inbox.TxFromContext(ctx)
 
-		return nil, err
-	})(message.NewMessage("e2", nil))
+		return runIn(ctx, tx)("DELETE FROM effects")
+	})
 	require.ErrorNames(t, err, "safe update mode")
 }
 
@@ -113,9 +113,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 	for i, batching := range []int{1, 10} {
 		ib := db.New(t, fixture.Consumer("billing"), inbox.WithBatching(batching))
 		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			_, err := write(db, msg)
-
-			return message.Messages{message.NewMessage("output of "+msg.UUID, []byte("\x00\xff ☃"))}, err
+			return message.Messages{message.NewMessage("output of "+msg.UUID, []byte("\x00\xff ☃"))}, write(db, msg)
 		})
 
 		for range 2 {
@@ -125,11 +123,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 
 	ib := db.New(t, fixture.Consumer("billing"))
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
-	sub, err := ib.Subscriber("billing", broker, inbox.WithBackoff(1, 1), inbox.WithOrderingKey(func(*message.Message) string { return "all" }))
-	require.OK(t, err)
-
-	messages, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	messages, stop := fixture.Subscribe(t, ib, broker, inbox.WithBackoff(1, 1), inbox.WithOrderingKey(func(*message.Message) string { return "all" }))
 
 	for _, id := range stored {
 		require.OK(t, broker.Publish("orders", message.NewMessage(id, []byte(strings.Repeat("\x00\xff☃", 1000)))))
@@ -148,9 +142,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 				return nil, errors.New("kein Guthaben 😀")
 			}
 
-			_, err := write(db, msg)
-
-			return nil, err
+			return nil, write(db, msg)
 		})(msg)
 		if err != nil {
 			msg.Nack()
@@ -159,7 +151,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 		}
 	}
 
-	require.OK(t, sub.Close())
+	stop()
 	require.Equal(t, "events found by id", len(testdb.Entries(t, ib, inbox.Filter{EventID: handled[0]})), 1)
 
 	for _, e := range testdb.Entries(t, ib, inbox.Filter{}) {

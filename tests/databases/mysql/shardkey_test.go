@@ -1,7 +1,6 @@
 package mysql_test
 
 import (
-	"database/sql"
 	"strings"
 	"testing"
 
@@ -21,7 +20,7 @@ func TestShardKeyWorksOnOneServer(t *testing.T) {
 
 	db := open(t)
 	ib := db.New(t, byUUID, fixture.Consumer("billing"))
-	handler := ib.Middleware(writeAfter(db, func(*sql.Tx) {}))
+	handler := ib.Middleware(writing(db))
 	deliver(t, handler, "direct", "direct")
 
 	q := subscribe(t, ib, inbox.WithOrderingKey(func(msg *message.Message) string { return msg.UUID }))

@@ -47,11 +47,7 @@ func TestMessagesThatAreLargerTogetherThanThePacketsOfTheServer(t *testing.T) {
 	db := open(t)
 	ib := db.New(t)
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
-	sub, err := ib.Subscriber("billing", broker, inbox.WithIngest(messages), inbox.WithConcurrency(messages))
-	require.OK(t, err)
-
-	dispatched, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	dispatched, stop := fixture.Subscribe(t, ib, broker, inbox.WithIngest(messages), inbox.WithConcurrency(messages))
 
 	payload := bytes.Repeat([]byte{0xff, 0}, db.Int(t, "SELECT @@max_allowed_packet")/10/2)
 
@@ -67,7 +63,7 @@ func TestMessagesThatAreLargerTogetherThanThePacketsOfTheServer(t *testing.T) {
 		msg.Ack()
 	}
 
-	require.OK(t, sub.Close())
+	stop()
 	require.Equal(t, "processed events", len(testdb.Entries(t, ib, inbox.Filter{State: inbox.StateProcessed})), messages)
 }
 
@@ -76,16 +72,11 @@ func TestMessageThatIsLargerThanThePacketsOfTheServer(t *testing.T) {
 
 	const messages = 5
 
-	db := open(t)
-	logger := fixture.NewLog()
+	s := fixture.New(t, open(t))
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
-	sub, err := db.New(t, inbox.WithLogger(logger)).Subscriber("billing", broker, inbox.WithIngest(messages), inbox.WithConcurrency(messages))
-	require.OK(t, err)
+	dispatched, stop := fixture.Subscribe(t, s.Inbox, broker, inbox.WithIngest(messages), inbox.WithConcurrency(messages))
 
-	dispatched, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
-
-	packet := db.Int(t, "SELECT @@max_allowed_packet")
+	packet := s.Int(t, "SELECT @@max_allowed_packet")
 	largest := make([]byte, packet-packet/16)
 
 	require.OK(t, broker.Publish("orders", message.NewMessage("bad", make([]byte, packet)))) // comes again at once, and for ever
@@ -100,11 +91,10 @@ func TestMessageThatIsLargerThanThePacketsOfTheServer(t *testing.T) {
 		msg.Ack()
 	}
 
-	refused := func() []watermill.CapturedMessage { return logger.Errors() }
-	require.Eventually(t, "the other one is refused", func() bool { return len(refused()) > 0 })
-	require.OK(t, sub.Close())
+	require.Eventually(t, "the other one is refused", func() bool { return len(s.Log.Errors()) > 0 })
+	stop()
 
-	for _, line := range refused() {
+	for _, line := range s.Log.Errors() {
 		require.ErrorNames(t, line.Err, "bad", fmt.Sprint(packet), "max_allowed_packet")
 	}
 }

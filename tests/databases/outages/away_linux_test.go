@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -46,13 +47,10 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 			c.pub = pub
 
 			if stores {
-				stored, err := c.Inbox.Subscriber("billing", sub)
-				require.OK(t, err)
-
-				sub = stored
+				sub = c.storing(t, sub)
 			}
 
-			c.run(t, "billing", sub)
+			c.run(t, sub)
 			consumers = append(consumers, c)
 		}
 	}
@@ -62,7 +60,7 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 	require.OK(t, server.Kill())
 
 	for _, c := range consumers {
-		publish(t, c.pub, c.topic, running.Numbered("e%d", messages)...)
+		clients.Publish(t, c.pub, c.topic, running.Numbered("e%d", messages)...)
 	}
 
 	// Otherwise the fastest inboxes could make all the attempts below before a slow broker has delivered anything.

@@ -2,7 +2,6 @@ package outages_test
 
 import (
 	"context"
-	"io"
 	"testing"
 	"time"
 
@@ -17,8 +16,9 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/nats"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
@@ -30,10 +30,8 @@ var limited = map[string]func(t *testing.T, topic string) (message.Publisher, me
 		t.Helper()
 
 		config := rabbitMQ(t)
-		sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
-		require.OK(t, err)
 
-		return rabbitMQPublisher(t, config), sub
+		return clients.AMQPPublisher(t, config), clients.AMQPSubscriber(t, config)
 	},
 	"RabbitMQ prefetching": func(t *testing.T, _ string) (message.Publisher, message.Subscriber) {
 		t.Helper()
@@ -42,7 +40,7 @@ var limited = map[string]func(t *testing.T, topic string) (message.Publisher, me
 		sub, err := amqp.NewSubscriber(config, nil, amqp.WithPrefetch(256))
 		require.OK(t, err)
 
-		return rabbitMQPublisher(t, config), sub
+		return clients.AMQPPublisher(t, config), sub
 	},
 	"NATS": func(t *testing.T, topic string) (message.Publisher, message.Subscriber) {
 		t.Helper()
@@ -68,32 +66,17 @@ var limited = map[string]func(t *testing.T, topic string) (message.Publisher, me
 func rabbitMQ(t *testing.T) wmamqp.Config {
 	t.Helper()
 
-	addr, err := servers.FromEnv("rabbitmq")
-	require.OK(t, err)
-
-	config := wmamqp.NewDurableQueueConfig(addr)
-	config.Publish.ConfirmDelivery = true
+	config := clients.DurableQueue(t)
 	config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 20}
 	config.Marshaler = amqp.Marshaler{}
 
 	return config
 }
 
-func rabbitMQPublisher(t *testing.T, config wmamqp.Config) message.Publisher {
-	t.Helper()
-
-	pub, err := wmamqp.NewPublisher(config, watermill.NopLogger{})
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	return pub
-}
-
 func natsConfig(t *testing.T, group string) wmnats.SubscriberConfig {
 	t.Helper()
 
-	addr, err := servers.FromEnv("nats")
-	require.OK(t, err)
+	addr := servers.Addr(t, "nats")
 
 	const ackWait = 5 * time.Minute // longer than the outage, or the broker takes back what the inbox holds
 
@@ -110,21 +93,9 @@ func natsPublisher(t *testing.T, addr string) message.Publisher {
 	t.Helper()
 
 	pub, err := watermillnats.NewPublisher(wmnats.PublisherConfig{URL: addr, JetStream: wmnats.JetStreamConfig{AutoProvision: true}}, watermill.NopLogger{})
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	running.CloseLater(t, pub, err)
 
 	return pub
-}
-
-// redelivering hides a GoChannel, whose message the inbox would keep as the only copy.
-type redelivering struct {
-	io.Closer
-
-	subscribe func(ctx context.Context, topic string) (<-chan *message.Message, error)
-}
-
-func (r redelivering) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	return r.subscribe(ctx, topic)
 }
 
 // Watermill's subscriber for NATS takes a message back after AckWaitTimeout.
@@ -132,12 +103,11 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	t.Parallel()
 
 	db, _, line := silentDB(t, testdb.PQ)
-	s := &service{Service: fixture.New(t, db), topic: "orders"}
+	s := newService(t, db)
 
+	// The function hides the GoChannel, whose message the inbox would keep as the only copy.
 	broker := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
-	sub, err := s.Inbox.Subscriber("billing", redelivering{broker, broker.Subscribe}, inbox.WithStoreOnFailure())
-	require.OK(t, err)
-	s.run(t, "billing", sub)
+	s.run(t, s.storing(t, running.SubscriberFunc(broker.Subscribe), inbox.WithStoreOnFailure()))
 
 	line.LeadTo("127.0.0.1:1")
 	line.Cut()

@@ -3,12 +3,12 @@ package outages_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -17,9 +17,7 @@ import (
 func TestACancelledHandlerDoesNotBlameTheDatabase(t *testing.T) {
 	t.Parallel()
 
-	billing := func(*message.Message) string { return "billing" }
-	orders := func(*message.Message) string { return "orders" }
-	ib := testdb.Open(t, testdb.PQ).New(t, inbox.WithConsumer(billing), inbox.WithSource(orders))
+	ib := testdb.Open(t, testdb.PQ).New(t, asBilling, fixture.Source("orders"))
 	errRevoked := errors.New("the partition was revoked")
 
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -36,8 +34,5 @@ func TestACancelledHandlerDoesNotBlameTheDatabase(t *testing.T) {
 
 	require.ErrorIs(t, err, errRevoked)
 	require.ErrorIs(t, err, context.Canceled) // which the router does not log
-
-	if strings.Contains(err.Error(), "waiting for the database") {
-		t.Errorf("the error reports an outage: %v", err)
-	}
+	require.Lacks(t, err.Error(), "waiting for the database")
 }

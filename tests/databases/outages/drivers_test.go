@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-	"errors"
 	"runtime"
 	"slices"
 	"testing"
@@ -53,13 +52,8 @@ func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.All, "behind an opaque wrapper", func(t *testing.T, db *testdb.DB) {
-		connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
-		require.OK(t, err)
-
-		wrapped := *db
-		wrapped.DB = sql.OpenDB(connector)
-		t.Cleanup(func() { require.OK(t, errors.Join(wrapped.Close(), connector.CloseIdle())) })
-		require.Equal(t, "warnings", warnings(t, &wrapped), 1)
+		wrapped, _ := faultdriver.Open(t, db)
+		require.Equal(t, "warnings", warnings(t, wrapped), 1)
 	})
 
 	testdb.ForEach(t, testdb.All, "behind a wrapper with Unwrap", func(t *testing.T, db *testdb.DB) {

@@ -15,9 +15,7 @@ import (
 func TestMessagesAreHeldWhileTheServerPreventsWraparound(t *testing.T) {
 	t.Parallel()
 
-	server := servers.NewPostgres(t.TempDir(), "wal_level=logical", "autovacuum=off")
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	server := servers.StartPrivate(t, servers.NewPostgres(t.TempDir(), "wal_level=logical", "autovacuum=off"))
 
 	db := testdb.Reopen(t, testdb.PQ, server.Addr(), "public")
 	db.SetMaxIdleConns(0)

@@ -12,7 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -65,8 +65,7 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 
 			var calls, dead atomic.Int64
 
-			s := &service{topic: "orders"}
-			s.Service = fixture.New(t, db, inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
+			s := newService(t, db, inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
 			s.handler = func(msg *message.Message) error {
 				if !strings.HasPrefix(msg.UUID, "bad") {
 					return nil
@@ -78,10 +77,8 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 			}
 
 			broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(attempts),
-				inbox.WithBackoff(time.Millisecond, time.Millisecond))
-			require.OK(t, err)
-			s.run(t, "billing", sub)
+			s.run(t, s.storing(t, broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(attempts),
+				inbox.WithBackoff(time.Millisecond, time.Millisecond)))
 
 			go func() { // one message at a time, as on a partition
 				for _, id := range append([]string{"bad1", "bad2"}, running.Numbered("e%d", good)...) {
@@ -100,21 +97,17 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, end func()) {
 	t.Helper()
 
-	s := &service{Service: fixture.New(t, db), topic: "orders"}
+	s := newService(t, db)
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
 	var sub message.Subscriber = broker
-
 	if stores {
-		var err error
-
-		sub, err = s.Inbox.Subscriber("billing", broker)
-		require.OK(t, err)
+		sub = s.storing(t, broker)
 	}
 
-	s.run(t, "billing", sub)
+	s.run(t, sub)
 	begin()
-	publish(t, broker, s.topic, running.Numbered("e%d", 5)...)
+	clients.Publish(t, broker, s.topic, running.Numbered("e%d", 5)...)
 	require.Eventually(t, "the log names the cause", func() bool { return s.Log.Count(cause) > 0 })
 	require.ErrorNames(t, s.Inbox.Ready(t.Context()), cause)
 

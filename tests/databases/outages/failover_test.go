@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -95,26 +96,22 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 					usePool(t, db)
 				}
 
-				ib, err := inbox.New(db.DB, driver.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(s.Log))
-				require.OK(t, err)
-
-				s.Inbox = ib
+				s.Inbox = db.NewUnmigrated(t, inbox.WithLogger(s.Log))
 
 				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
 				if stores {
-					sub, err = ib.Subscriber("billing", broker)
-					require.OK(t, err)
+					sub = s.storing(t, broker)
 				}
 
-				s.run(t, "billing", sub)
-				publish(t, broker, s.topic, "first")
+				s.run(t, sub)
+				clients.Publish(t, broker, s.topic, "first")
 				require.Eventually(t, "an event is handled", func() bool { return len(primary.Effects(t)) == 1 })
 
 				line.LeadTo(hostOf(t, before.Addr()))
 				line.Cut()
-				publish(t, broker, s.topic, running.Numbered("e%d", 20)...)
+				clients.Publish(t, broker, s.topic, running.Numbered("e%d", 20)...)
 				require.Eventually(t, "the service notices", func() bool { return s.Log.Count(away) == 1 })
 
 				line.LeadTo(hostOf(t, after.Addr())) // the connections to the standby remain

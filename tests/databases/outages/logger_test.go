@@ -32,12 +32,11 @@ func TestTheDefaultLoggerReportsTheEndOfAnOutageWithItsLength(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&output, nil)))
 
 	db, line := testdb.Open(t, testdb.PGX).ThroughWire(t)
-	ib, handled := db.New(t, fixture.Consumer("billing")), make(chan error, 1)
+	ib := db.New(t, asBilling)
 	began, plugIn := time.Now(), line.Unplug()
-
-	go func() {
-		handled <- fixture.Handle(ib, message.NewMessage("e1", nil), func(context.Context) error { return nil })
-	}()
+	handled := running.Go(func() error {
+		return fixture.Handle(ib, message.NewMessage("e1", nil), func(context.Context) error { return nil })
+	})
 
 	require.Eventually(t, "the outage's line", func() bool { return strings.Contains(output.End(), away) })
 	plugIn()

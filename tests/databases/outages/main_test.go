@@ -12,6 +12,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -83,15 +84,31 @@ type service struct {
 	stop    func()
 }
 
+func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	return &service{Service: fixture.New(t, db, opts...), topic: "orders"}
+}
+
+// storing returns the inbox's subscriber around a broker.
+func (s *service) storing(t *testing.T, broker message.Subscriber, opts ...inbox.SubscriberOption) message.Subscriber {
+	t.Helper()
+
+	sub, err := s.Inbox.Subscriber("billing", broker, opts...)
+	require.OK(t, err)
+
+	return sub
+}
+
 // run starts the service. Messages of sub pass through the middleware.
-func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
+func (s *service) run(t *testing.T, sub message.Subscriber) {
 	t.Helper()
 
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 45 * time.Second}, s.Log)
 	require.OK(t, err)
 	router.AddMiddleware(s.Inbox.Middleware)
 
-	router.AddConsumerHandler(consumer, s.topic, sub, func(msg *message.Message) error {
+	router.AddConsumerHandler("billing", s.topic, sub, func(msg *message.Message) error {
 		if s.handler != nil {
 			if err := s.handler(msg); err != nil {
 				return err
@@ -114,11 +131,3 @@ const (
 	away = "database-outage"
 	back = "can use its database again"
 )
-
-func publish(t *testing.T, pub message.Publisher, topic string, ids ...string) {
-	t.Helper()
-
-	for _, id := range ids {
-		require.OK(t, pub.Publish(topic, message.NewMessage(id, nil)))
-	}
-}

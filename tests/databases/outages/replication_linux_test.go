@@ -17,9 +17,7 @@ import (
 func TestNothingIsAckedBeforeTheSynchronousStandbyHasIt(t *testing.T) {
 	t.Parallel()
 
-	primary := servers.NewPostgres(t.TempDir(), servers.Synchronous()...)
-	t.Cleanup(func() { require.OK(t, primary.Kill()) })
-	require.OK(t, primary.Start(t.Context()))
+	primary := servers.StartPrivate(t, servers.NewPostgres(t.TempDir(), servers.Synchronous()...))
 
 	standby, err := primary.StartStandby(t.Context(), t.TempDir())
 	t.Cleanup(func() { require.OK(t, standby.Kill()) })

@@ -11,7 +11,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -54,14 +53,11 @@ func (c *replicatedConsumer) start(t *testing.T, mode string) {
 
 	timeout := inbox.WithTxTimeout(3 * time.Second)
 	opts := map[string][]inbox.Option{"timeout": {timeout}, "batched": {timeout, inbox.WithBatching(8)}}[mode]
-	s := &service{topic: "orders"}
-	s.Service = fixture.New(t, c.db, append(opts, asBilling)...)
+	s := newService(t, c.db, append(opts, asBilling)...)
 
 	if mode == "stored" {
 		broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-		sub, err := s.Inbox.Subscriber("billing", broker)
-		require.OK(t, err)
-		s.run(t, "billing", sub)
+		s.run(t, s.storing(t, broker))
 
 		c.send = func(id string) { _ = broker.Publish(s.topic, message.NewMessage(id, nil)) }
 

@@ -13,10 +13,10 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -30,25 +30,17 @@ func unlimited(d *timing.Durations) {
 func awaitReturn(t *testing.T, what string, fn func() error) error {
 	t.Helper()
 
-	done := make(chan error, 1)
-
-	go func() { done <- fn() }()
-
-	return require.Await(t, what, done)
+	return require.Await(t, what, running.Go(fn))
 }
 
 // silentDB returns a database behind a wire that can fall silent, and the same without it.
 func silentDB(t *testing.T, driver testdb.Engine) (db, direct *testdb.DB, line *wire.Wire) {
 	t.Helper()
 
-	dsn, err := servers.FromEnv(driver.Server())
-	require.OK(t, err)
-
-	direct = testdb.OpenOn(t, driver, dsn)
-	direct.EffectsTable(t)
+	direct = testdb.OpenWithEffects(t, driver)
 	direct.New(t)
 
-	line = newWire(t, hostOf(t, dsn))
+	line = newWire(t, hostOf(t, direct.DSN))
 	db = testdb.Reopen(t, driver, through(t, direct.DSN, line), direct.Schema)
 	t.Cleanup(line.Speak) // a test that fails in silence would never close its pool with lib/pq
 
@@ -113,14 +105,10 @@ func limitsHold(t *testing.T, driver testdb.Engine, when string) {
 
 		for _, id := range []string{"falls silent", "begins in silence"} {
 			err := awaitReturn(t, "an event that "+id, func() error {
-				msg := message.NewMessage(id, nil)
-
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // which ends the waiting for the database
 				defer cancel()
 
-				msg.SetContext(ctx)
-
-				_, err := handle(msg)
+				_, err := handle(message.NewMessageWithContext(ctx, id, nil))
 
 				return err
 			})
@@ -161,27 +149,23 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 				db.SetMaxOpenConns(10)
 				db.SetTiming(t, func(d *timing.Durations) { d.Statement, d.ProbeTimeout = 5*time.Second, 5*time.Second })
 
-				s := &service{direct: direct, topic: "orders"}
-				s.Service = fixture.New(t, db, inbox.WithTxTimeout(2*time.Second))
+				s := newService(t, db, inbox.WithTxTimeout(2*time.Second))
+				s.direct = direct
 
 				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
-
 				if stores {
-					var err error
-
 					// Messages that were stored without an answer are handled when their lease has expired.
-					sub, err = s.Inbox.Subscriber("billing", broker, inbox.WithLease(5*time.Second))
-					require.OK(t, err)
+					sub = s.storing(t, broker, inbox.WithLease(5*time.Second))
 				}
 
-				s.run(t, "billing", sub)
-				publish(t, broker, s.topic, "first")
+				s.run(t, sub)
+				clients.Publish(t, broker, s.topic, "first")
 				require.Eventually(t, "an event is handled", func() bool { return s.effects(t) == 1 })
 
 				line.Hush()
-				publish(t, broker, s.topic, running.Numbered("e%d", 100)...)
+				clients.Publish(t, broker, s.topic, running.Numbered("e%d", 100)...)
 				require.EventuallyWithin(t, time.Minute, "the service notices", func() bool { return s.Log.Count(away) > 0 })
 				line.Speak()
 
@@ -207,19 +191,15 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			db.SetTiming(t, unlimited)
 			db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = closeTimeout/3, closeTimeout })
 
-			s := &service{topic: "orders"}
-			s.Service = fixture.New(t, db, inbox.WithTxTimeout(2*time.Second))
+			s := newService(t, db, inbox.WithTxTimeout(2*time.Second))
 
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
-			sub, err := s.Inbox.Subscriber("billing", broker)
-			require.OK(t, err)
-
-			s.run(t, "billing", sub)
-			publish(t, broker, s.topic, "first")
+			s.run(t, s.storing(t, broker))
+			clients.Publish(t, broker, s.topic, "first")
 			require.Eventually(t, "an event is handled", func() bool { return s.effects(t) == 1 })
 
 			line.Hush()
-			publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
+			clients.Publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
 
 			require.OK(t, awaitReturn(t, "closing", func() error {
 				s.stop()

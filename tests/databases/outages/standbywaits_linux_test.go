@@ -38,15 +38,12 @@ func TestOnlyTheStandbyEndsTheWaitForIt(t *testing.T) {
 	// A purge deletes the batch's first record after the batch has read it.
 	purged := newStandbyWaiter(t, primary, "purged_duplicate")
 	firstRecord := " FROM " + purged.local.Table("inbox") + " WHERE event_id = 'old1'"
-	purge, err := purged.local.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-	_, err = purge.ExecContext(t.Context(), "SELECT true"+firstRecord+" FOR UPDATE")
-	require.OK(t, err)
+	purge := purged.local.Hold(t, "SELECT true"+firstRecord+" FOR UPDATE")
 	purged.sendBatch(t, "old1", "old2")
 	require.Eventually(t, "the batch waits for the purge", func() bool {
 		return purged.local.Int(t, "SELECT count(*) FROM pg_locks WHERE NOT granted") > 0
 	})
-	_, err = purge.ExecContext(t.Context(), "DELETE"+firstRecord)
+	_, err := purge.ExecContext(t.Context(), "DELETE"+firstRecord)
 	require.OK(t, err)
 	require.OK(t, purge.Commit())
 	purged.requireWait(t)

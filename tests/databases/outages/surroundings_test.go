@@ -19,10 +19,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -31,7 +31,7 @@ func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 
 	db := testdb.OpenWithEffects(t, testdb.PQ)
 
-	s := &service{Service: fixture.New(t, db), topic: "orders"}
+	s := newService(t, db)
 
 	const attempts, messages = 5, 20
 
@@ -56,11 +56,8 @@ func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 	}
 
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
-	sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(attempts), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
-	require.OK(t, err)
-
-	s.run(t, "billing", sub)
-	publish(t, broker, s.topic, running.Numbered("e%d", messages)...)
+	s.run(t, s.storing(t, broker, inbox.WithMaxAttempts(attempts), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond)))
+	clients.Publish(t, broker, s.topic, running.Numbered("e%d", messages)...)
 
 	require.Eventually(t, "the breaker has refused events more often than they have attempts", often)
 	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == messages })
@@ -71,16 +68,10 @@ func TestADeadlineDuringAnOutageCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 
 	db, direct, line := silentDB(t, testdb.PQ)
-	l := fixture.NewLog()
+	s := fixture.New(t, db)
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
-
-	sub, err := db.New(t, inbox.WithLogger(l)).Subscriber("billing", broker, inbox.WithMaxAttempts(1), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
-	publish(t, broker, "orders", "e1")
+	messages, _ := fixture.Subscribe(t, s.Inbox, broker, inbox.WithMaxAttempts(1), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
+	clients.Publish(t, broker, "orders", "e1")
 
 	write := func(msg *message.Message, limit time.Duration) error {
 		ctx, cancel := context.WithTimeout(msg.Context(), limit) // as middleware.Timeout does
@@ -95,7 +86,7 @@ func TestADeadlineDuringAnOutageCostsNoAttempt(t *testing.T) {
 
 	line.LeadTo("127.0.0.1:1")
 	line.Cut()
-	require.Eventually(t, "the inbox misses its database", func() bool { return l.Count(away) > 0 })
+	require.Eventually(t, "the inbox misses its database", func() bool { return s.Log.Count(away) > 0 })
 	require.ErrorNames(t, write(msg, 100*time.Millisecond), "waiting for the database")
 	msg.Nack()
 	line.LeadTo(hostOf(t, direct.DSN))
@@ -114,23 +105,16 @@ func TestADeadlineOfTheHandlerCostsAnAttempt(t *testing.T) {
 			t.Parallel()
 
 			db := testdb.Open(t, driver)
-			ib := db.New(t)
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
-
-			sub, err := ib.Subscriber("billing", broker, inbox.WithMaxAttempts(1))
-			require.OK(t, err)
-			t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-			messages, err := sub.Subscribe(t.Context(), "orders")
-			require.OK(t, err)
-			publish(t, broker, "orders", "e1")
+			messages, _ := fixture.Subscribe(t, db.New(t), broker, inbox.WithMaxAttempts(1))
+			clients.Publish(t, broker, "orders", "e1")
 
 			msg := require.Await(t, "the message", messages)
 
 			ctx, cancel := context.WithTimeout(msg.Context(), 500*time.Millisecond)
 			defer cancel()
 
-			err = inbox.InTx(ctx, func(tx *sql.Tx) error {
+			err := inbox.InTx(ctx, func(tx *sql.Tx) error {
 				if _, err := tx.ExecContext(ctx, "SELECT pg_sleep(60)"); err != nil {
 					return errors.New("too slow") // does not tell that the time is over
 				}
@@ -154,15 +138,11 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 		t.Run(driver.Name, func(t *testing.T) {
 			t.Parallel()
 
-			dsn, err := servers.FromEnv("postgres")
-			require.OK(t, err)
-
-			patient := testdb.OpenOn(t, driver, dsn)
-			patient.EffectsTable(t)
+			patient := testdb.OpenWithEffects(t, driver)
 			patient.New(t)
 
-			db := testdb.Reopen(t, driver, dsn+"&options=-c%20lock_timeout%3D20ms", patient.Schema)
-			s := &service{Service: fixture.New(t, db), topic: "orders"}
+			db := testdb.Reopen(t, driver, patient.DSN+"&options=-c%20lock_timeout%3D20ms", patient.Schema)
+			s := newService(t, db)
 
 			var calls atomic.Int64
 
@@ -172,20 +152,12 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 				return nil
 			}
 
-			locked, err := db.BeginTx(t.Context(), nil)
-			require.OK(t, err)
-			defer locked.Rollback() //nolint:errcheck // done below
-
-			_, err = locked.ExecContext(t.Context(), "LOCK TABLE "+db.Table("effects"))
-			require.OK(t, err)
+			locked := db.Hold(t, "LOCK TABLE "+db.Table("effects"))
 
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
-			sub, err := s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(3), inbox.WithConcurrency(16),
-				inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
-			require.OK(t, err)
-
-			s.run(t, "billing", sub)
-			publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
+			s.run(t, s.storing(t, broker, inbox.WithMaxAttempts(3), inbox.WithConcurrency(16),
+				inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond)))
+			clients.Publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
 			require.Eventually(t, "there are more calls than attempts", func() bool { return calls.Load() > 10*10 })
 			require.OK(t, locked.Rollback())
 			require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
@@ -248,7 +220,7 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				}
 
 				full, free := fillDisk(t, db, tables...)
-				s := &service{Service: fixture.New(t, full), topic: "orders"}
+				s := newService(t, full)
 
 				var calls atomic.Int64
 
@@ -261,16 +233,12 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.Log)
 
 				var sub message.Subscriber = broker
-
 				if stores {
-					var err error
-
-					sub, err = s.Inbox.Subscriber("billing", broker, inbox.WithMaxAttempts(1))
-					require.OK(t, err)
+					sub = s.storing(t, broker, inbox.WithMaxAttempts(1))
 				}
 
-				s.run(t, "billing", sub)
-				publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
+				s.run(t, sub)
+				clients.Publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
 				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.Log.Count(away) > 0 })
 				free()
 				require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
@@ -294,52 +262,36 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 
 			const idleLimit = 5 * time.Second
 
-			db, _, line := silentDB(t, driver)
+			db, direct, line := silentDB(t, driver)
 			db.SetTiming(t, func(d *timing.Durations) { d.Idle = idleLimit })
 
-			consumer := fixture.Consumer("billing")
 			entered, leave := make(chan struct{}), make(chan struct{})
 
-			vanishing := db.New(t, consumer).Middleware(func(*message.Message) ([]*message.Message, error) {
+			vanishing := db.New(t, asBilling).Middleware(func(*message.Message) ([]*message.Message, error) {
 				line.Hush()
 				close(entered)
 				<-leave
 
 				return nil, errors.New("the host is gone")
 			})
-			gone := make(chan struct{})
+			gone := running.Go(func() error {
+				_, err := vanishing(message.NewMessage("e1", nil))
 
-			go func() {
-				defer close(gone)
-
-				_, _ = vanishing(message.NewMessage("e1", nil))
-			}()
+				return err
+			})
 
 			require.Await(t, "the handler", entered)
 
-			dsn, err := servers.FromEnv("postgres")
-			require.OK(t, err)
-
-			other := testdb.Reopen(t, driver, dsn, db.Schema)
-			other.SetTiming(t, unlimited)
-
-			insert := db.InsertEffect()
-			handle := other.New(t, consumer).Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				tx, _ := inbox.TxFromContext(msg.Context())
-				_, err := tx.ExecContext(msg.Context(), insert, msg.UUID)
-
-				return nil, err
-			})
+			direct.SetTiming(t, unlimited)
+			other := fixture.New(t, direct, asBilling)
 
 			require.OK(t, awaitReturn(t, "another process", func() error {
-				_, err := handle(message.NewMessage("e1", nil))
-
-				return err
+				return other.Handle("e1", func(ctx context.Context) error { return other.WriteEffectInTx(ctx, "e1") })
 			}))
 			other.RequireOnce(t, "e1")
 			line.Speak()
 			close(leave)
-			require.Await(t, "the first process", gone)
+			_ = require.Await(t, "the first process", gone)
 		})
 	}
 }

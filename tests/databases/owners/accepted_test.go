@@ -1,7 +1,6 @@
 package owners_test
 
 import (
-	"net/url"
 	"slices"
 	"testing"
 	"time"
@@ -44,12 +43,7 @@ func asNewRole(t *testing.T, db *testdb.DB) *testdb.DB {
 	db.Exec(t, "GRANT USAGE ON SCHEMA a, b, "+role+" TO "+role)
 	db.Exec(t, "GRANT ALL ON ALL TABLES IN SCHEMA public, a, b TO "+role+"; REVOKE ALL ON public.inbox_upkeep FROM "+role)
 
-	dsn, err := url.Parse(db.DSN)
-	require.OK(t, err)
-
-	dsn.User = url.User(role)
-
-	return testdb.Reopen(t, db.Engine, dsn.String(), db.Schema)
+	return db.AsRole(t, role)
 }
 
 func TestTheSameServiceStarts(t *testing.T) {

@@ -106,9 +106,7 @@ func (s *service) serve(ids ...string) {
 // start returns the error of the router's start, or nil once the router runs.
 func (s *service) start() error {
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-
-	go func() { ended <- s.router.Run(ctx) }()
+	ended := running.Go(func() error { return s.router.Run(ctx) })
 
 	select {
 	case err := <-ended:

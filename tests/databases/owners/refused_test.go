@@ -62,10 +62,7 @@ func TestASecondServiceDoesNotStart(t *testing.T) {
 
 	withTenants(t, "if both start at once", func(t *testing.T, db *testdb.DB) {
 		// Both have read that the consumer has no owner before either may write.
-		lock, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		_, err = lock.ExecContext(t.Context(), "LOCK public.inbox_upkeep IN SHARE MODE")
-		require.OK(t, err)
+		lock := db.Hold(t, "LOCK public.inbox_upkeep IN SHARE MODE")
 
 		results := make(chan error, 2)
 

@@ -2,20 +2,18 @@ package partitions_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -30,17 +28,7 @@ func TestACrashWhilePartitionsAreMade(t *testing.T) {
 			ib := db.NewUnmigrated(t, consumer)
 			events := []string{eventAt(today().Add(day)), eventAt(today().Add(day)), eventAt(today().Add(2 * day))}
 
-			var delivering sync.WaitGroup
-
-			for _, event := range events {
-				delivering.Go(func() {
-					if err := deliver(ib, db, event); err != nil {
-						t.Error(err)
-					}
-				})
-			}
-
-			delivering.Wait()
+			require.OK(t, running.Concurrently(len(events), func(i int) error { return deliver(ib, db, events[i]) }))
 			require.OK(t, duty(t, db.DB, db, 0).KeepPartitions(t.Context()))
 			require.Equal(t, "events in the last partition", in(t, db, hour(today().Add(3*day))), 0)
 			deliverAll(t, ib, db, events...)
@@ -52,13 +40,7 @@ func TestACrashWhilePartitionsAreMade(t *testing.T) {
 		crashAfter(t, db, 1)
 
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
-		sub, err := db.NewUnmigrated(t).Subscriber("billing", broker)
-		require.OK(t, err)
-
-		defer func() { _ = sub.Close() }()
-
-		stored, err := sub.Subscribe(t.Context(), "orders")
-		require.OK(t, err)
+		stored, _ := fixture.Subscribe(t, db.NewUnmigrated(t), broker)
 		require.OK(t, broker.Publish("orders", message.NewMessage(eventAt(today().Add(day)), nil)))
 		require.Await(t, "the stored message", stored).Ack()
 	})
@@ -71,13 +53,7 @@ func TestACrashWhilePartitionsAreMade(t *testing.T) {
 			GRANT ALL ON ALL TABLES IN SCHEMA %[2]s TO %[1]s`, role, db.Schema))
 		t.Cleanup(func() { db.Exec(t, fmt.Sprintf("DROP OWNED BY %[1]s; DROP ROLE %[1]s", role)) })
 
-		pool, err := sql.Open(db.Engine.Driver, strings.Replace(db.DSN, "?", "?role="+role+"&", 1))
-		require.OK(t, err)
-
-		defer pool.Close()
-
-		ib, err := inbox.New(pool, inbox.Postgres, inbox.WithTable(db.Inbox()), consumer)
-		require.OK(t, err)
+		ib := testdb.Reopen(t, db.Engine, db.DSN+"&role="+role, db.Schema).NewUnmigrated(t, consumer)
 
 		event := eventAt(today().Add(day))
 		require.ErrorNames(t, deliver(ib, db, event), "ib.Migrate", "owner")

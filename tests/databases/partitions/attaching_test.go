@@ -2,7 +2,6 @@ package partitions_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -61,8 +61,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		t.Cleanup(func() { db.Exec(t, "DROP PUBLICATION "+db.Schema) })
 
 		if db.Int(t, "SHOW server_version_num") < 130000 { // whose publications cannot have such a table
-			ib, err := inbox.New(db.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
-			require.OK(t, err)
+			ib := db.NewUnmigrated(t, partitioned)
 			require.ErrorNames(t, ib.Migrate(context.Background()), "PUBLICATION", "partitioned table")
 
 			return
@@ -149,18 +148,11 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 				dropFrom(t, db, today().Add(2*day))
 			}
 
-			vacuum, err := db.BeginTx(t.Context(), nil)
-			require.OK(t, err)
-			defer vacuum.Rollback() //nolint:errcheck // does nothing after the one below
+			vacuum := db.Hold(t, "LOCK TABLE ONLY "+db.Table(table)+" IN SHARE UPDATE EXCLUSIVE MODE")
 
-			_, err = vacuum.ExecContext(t.Context(), "LOCK TABLE ONLY "+db.Table(table)+" IN SHARE UPDATE EXCLUSIVE MODE")
-			require.OK(t, err)
+			other := db.NewUnmigrated(t, partitioned)
 
-			other, err := inbox.New(db.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
-			require.OK(t, err)
-
-			migrated := make(chan error, 1)
-			go func() { migrated <- other.Migrate(context.Background()) }()
+			migrated := running.Go(func() error { return other.Migrate(context.Background()) })
 
 			// waiting returns for how long somebody has been waiting for the lock.
 			waiting := func() time.Duration {
@@ -187,35 +179,22 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 	testdb.ForEach(t, testdb.Postgres, "waits for its lock in moments that block nobody for long", withSmallPool(func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, consumer)
 
-		tx, err := db.BeginTx(context.Background(), nil)
-		require.OK(t, err)
-		_, err = tx.ExecContext(context.Background(), "SELECT FROM "+db.Table("inbox"))
-		require.OK(t, err)
+		tx := db.Hold(t, "SELECT FROM "+db.Table("inbox"))
 
-		other, err := inbox.New(db.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
-		require.OK(t, err)
+		other := db.NewUnmigrated(t, partitioned)
 
-		migrated := make(chan error, 1)
-		go func() {
+		migrated := running.Go(func() error {
 			err := other.Migrate(context.Background())
 			for tries := 1; tries < 10 && err != nil; tries++ { // it gives up after some seconds, and deliveries may take longer
 				err = other.Migrate(context.Background())
 			}
 
-			migrated <- err
-		}()
+			return err
+		})
 
 		deliverAll(t, ib, db, "e1", "e2", "e3")
-		require.OK(t, ignoreDone(tx.Rollback()))
+		require.OK(t, tx.Rollback())
 		require.OK(t, require.Await(t, "the migration", migrated))
 		db.RequireOnce(t, "e1", "e2", "e3")
 	}))
-}
-
-func ignoreDone(err error) error {
-	if err == sql.ErrTxDone { //nolint:errorlint // as it is returned
-		return nil
-	}
-
-	return err
 }

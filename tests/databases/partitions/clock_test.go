@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -42,9 +43,7 @@ func TestADatabaseWhoseClockIsFarAhead(t *testing.T) {
 		u.Upkept = func(_ context.Context, _ string, err error) { passed <- err }
 
 		ctx, stop := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-
-		go func() { ended <- u.Run(ctx) }()
+		ended := running.Go(func() error { return u.Run(ctx) })
 
 		for range 4 { // its duties
 			require.OK(t, require.Await(t, "a pass", passed))

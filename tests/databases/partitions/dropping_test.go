@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -201,9 +202,7 @@ func TestPartitionsList(t *testing.T) {
 			withExpired(t, db, n)
 		}
 
-		dropped := make(chan error, 1)
-
-		go func() {
+		dropped := running.Go(func() error {
 			err := errors.New("not tried yet")
 			for range 10 { // as the upkeep does, since the list may keep it from its locks
 				if err != nil {
@@ -211,8 +210,8 @@ func TestPartitionsList(t *testing.T) {
 				}
 			}
 
-			dropped <- err
-		}()
+			return err
+		})
 
 		for ended := false; !ended; {
 			names(t, ib) // fails the test with an error

@@ -28,17 +28,9 @@ type killable struct {
 func newKillable(t *testing.T, db *testdb.DB) killable {
 	t.Helper()
 
-	connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
-	require.OK(t, err)
+	pool, connector := faultdriver.Open(t, db)
 
-	pool := sql.OpenDB(connector)
-
-	t.Cleanup(func() {
-		pool.Close()
-		require.OK(t, connector.CloseIdle())
-	})
-
-	return killable{pool, connector}
+	return killable{pool.DB, connector}
 }
 
 // eachDeath runs work once for each request that it sends to the database, or for some of them, and kills it right after

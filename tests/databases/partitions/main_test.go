@@ -7,7 +7,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -77,20 +76,7 @@ func eventAt(t time.Time) string {
 
 // deliver delivers an event to a handler with one INSERT.
 func deliver(ib *inbox.Inbox, db *testdb.DB, id string) error {
-	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		tx, ok := inbox.TxFromContext(msg.Context())
-		if !ok {
-			return nil, errors.New("no transaction")
-		}
-
-		_, err := tx.Exec(db.InsertEffect(), id)
-
-		return nil, err
-	})
-
-	_, err := handler(message.NewMessage(id, nil))
-
-	return err
+	return fixture.Handle(ib, message.NewMessage(id, nil), func(ctx context.Context) error { return db.WriteEffectInTx(ctx, id) })
 }
 
 // deliverAll delivers each event.

@@ -2,20 +2,20 @@ package partitions_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
+	"github.com/watermill-inbox/inbox/internal/ops/upkeep"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -47,12 +47,7 @@ func TestMigrate(t *testing.T) {
 			dsn += "&options=-c%20standard_conforming_strings%3Doff"
 		}
 
-		pool, err := sql.Open(db.Engine.Driver, dsn)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, pool.Close()) })
-
-		ib, err := inbox.New(pool, inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
-		require.OK(t, err)
+		ib := testdb.Reopen(t, db.Engine, dsn, db.Schema).NewUnmigrated(t, partitioned)
 		require.OK(t, ib.Migrate(context.Background()))
 
 		stats, err := ib.Stats(context.Background())
@@ -213,15 +208,10 @@ func TestPartitions(t *testing.T) {
 		before := names(t, ib)
 		dropFrom(t, db, today().Add(2*day))
 
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // does nothing after the one below
+		tx := db.Hold(t, "LOCK TABLE ONLY "+db.Table("inbox_p_default")+" IN SHARE UPDATE EXCLUSIVE MODE") // as a vacuum does
 
-		_, err = tx.ExecContext(t.Context(), "LOCK TABLE ONLY "+db.Table("inbox_p_default")+" IN SHARE UPDATE EXCLUSIVE MODE") // as a vacuum does
-		require.OK(t, err)
-
-		made, d := make(chan error, 1), duty(t, db.Hasty(t).DB, db, 0)
-		go func() { made <- d.KeepPartitions(context.Background()) }()
+		d := duty(t, db.Hasty(t).DB, db, 0)
+		made := running.Go(func() error { return d.KeepPartitions(context.Background()) })
 
 		require.Eventually(t, "it has waited for longer", func() bool {
 			return db.Int(t, `SELECT count(*) FROM pg_stat_activity AS a JOIN pg_locks AS l USING (pid)
@@ -242,18 +232,12 @@ func TestPartitions(t *testing.T) {
 		event := eventAt(today())
 		deliverAll(t, ib, db, event)
 
-		var group sync.WaitGroup
-		for range 4 {
-			d := duty(t, db.DB, db, 0)
-
-			group.Go(func() {
-				if err := d.KeepPartitions(context.Background()); err != nil {
-					t.Error(err)
-				}
-			})
+		duties := make([]*upkeep.Upkeep, 4)
+		for i := range duties {
+			duties[i] = duty(t, db.DB, db, 0)
 		}
 
-		group.Wait()
+		require.OK(t, running.Concurrently(len(duties), func(i int) error { return duties[i].KeepPartitions(context.Background()) }))
 		require.Equal(t, "partitions that have not begun, and the default one", names(t, ib), before[2:])
 		deliverAll(t, ib, db, event)
 		db.RequireOnce(t, event)

@@ -3,13 +3,14 @@ package partitions_test
 import (
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -27,18 +28,14 @@ func TestRun(t *testing.T) {
 		db.Exec(t, "ANALYZE "+db.Table("inbox"))
 
 		var (
-			mu       sync.Mutex
-			archived []string
+			archived running.List[string]
 			purged   atomic.Int64
 		)
 
 		ib := db.NewUnmigrated(t, partitioned, inbox.WithRetention(retention),
 			inbox.WithArchive(func(_ context.Context, rows []inbox.Entry) error {
-				mu.Lock()
-				defer mu.Unlock()
-
 				for _, row := range rows {
-					archived = append(archived, row.Event.ID)
+					archived.Add(row.Event.ID)
 				}
 
 				return nil
@@ -46,16 +43,9 @@ func TestRun(t *testing.T) {
 			inbox.WithHooks(inbox.Hooks{Purged: func(_ context.Context, rows int64) { purged.Add(rows) }}))
 
 		run := func(until string, reached func() bool) {
-			ctx, cancel := context.WithCancel(context.Background())
-			defer cancel()
-
-			done := make(chan error, 1)
-
-			go func() { done <- ib.Run(ctx) }()
-
+			stop := fixture.StartUpkeep(t, ib)
 			require.Eventually(t, until, reached)
-			cancel()
-			require.OK(t, require.Await(t, "the end of Run", done))
+			stop()
 		}
 
 		run("all is purged", func() bool { return purged.Load() == 4 })
@@ -67,8 +57,8 @@ func TestRun(t *testing.T) {
 		})
 
 		require.Equal(t, "rows left", db.Count(t, "inbox"), 1)
-		require.Equal(t, "archived", len(archived), 4)
-		require.Equal(t, "archived of the dropped one", slices.Contains(archived, events[0]) && slices.Contains(archived, events[1]), true)
+		require.Equal(t, "archived", len(archived.All()), 4)
+		require.Equal(t, "archived of the dropped one", slices.Contains(archived.All(), events[0]) && slices.Contains(archived.All(), events[1]), true)
 		deliverAll(t, consumers, db, young)
 	}))
 }

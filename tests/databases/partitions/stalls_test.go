@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -30,16 +31,9 @@ func TestStalls(t *testing.T) {
 		name := withExpired(t, db, 0)
 		db.Exec(t, "TRUNCATE "+db.Table(name)+"; TRUNCATE "+db.Table("inbox_outputs"))
 
-		tx, err := db.BeginTx(context.Background(), nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // does nothing after the one below
+		tx := db.Hold(t, "LOCK TABLE ONLY "+db.Table("inbox")+" IN ROW EXCLUSIVE MODE") // as the claim of a slow handler does
 
-		_, err = tx.Exec("LOCK TABLE ONLY " + db.Table("inbox") + " IN ROW EXCLUSIVE MODE") // as the claim of a slow handler does
-		require.OK(t, err)
-
-		dropped := make(chan error, 1)
-
-		go func() { dropped <- duty(t, db.DB, db, 30*day).KeepPartitions(context.Background()) }()
+		dropped := running.Go(func() error { return duty(t, db.DB, db, 30*day).KeepPartitions(context.Background()) })
 
 		var stalls, noise []time.Duration
 
@@ -105,12 +99,7 @@ func TestOnlyOneEmptyPartitionIsTriedIfTheLedgerIsInUse(t *testing.T) {
 
 		old := []string{withExpired(t, db, 0), withExpired(t, db, 1), withExpired(t, db, 2)}
 
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // only reads
-
-		_, err = tx.ExecContext(t.Context(), "LOCK TABLE ONLY "+db.Table("inbox")+" IN ROW EXCLUSIVE MODE") // as the claim of a slow handler does
-		require.OK(t, err)
+		db.Hold(t, "LOCK TABLE ONLY "+db.Table("inbox")+" IN ROW EXCLUSIVE MODE") // as the claim of a slow handler does
 
 		attempts, s := 0, storeOf(t, db.DB, db)
 		s.Engine = dropping{db: s, attempts: &attempts}

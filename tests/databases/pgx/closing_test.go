@@ -127,14 +127,12 @@ func (a *adopter) deliverInOutage(t *testing.T) (handled <-chan error, plugIn fu
 	t.Helper()
 	require.OK(t, a.deliver("order-1"))
 
-	result := make(chan error, 1)
 	plugIn = a.line.Unplug()
-
-	go func() { result <- a.deliver("order-2") }()
+	handled = running.Go(func() error { return a.deliver("order-2") })
 
 	require.Eventually(t, "the inbox reports the outage", func() bool { return len(a.Log.Errors()) > 0 })
 
-	return result, plugIn
+	return handled, plugIn
 }
 
 func recoverFromOutage(t *testing.T, a *adopter) {
@@ -198,17 +196,15 @@ func TestClosingABusyPoolDoesNotHang(t *testing.T) { //nolint:paralleltest // co
 	requireNoMore := noteGoroutines(t)
 	a.adopt(t, config)
 
-	ended := make(chan error, 1)
-
-	go func() {
-		ended <- running.Concurrently(16, func(int) (err error) {
+	ended := running.Go(func() error {
+		return running.Concurrently(16, func(int) (err error) {
 			for err == nil {
 				err = a.Write(t.Context(), watermill.NewUUID())
 			}
 
 			return err
 		})
-	}()
+	})
 
 	require.Eventually(t, "the requests are running", func() bool { return a.Count(t, "effects") > 50 })
 	require.Await(t, "the pool's Close", a.beginClose())

@@ -72,11 +72,9 @@ func TestTheConnectorsOfConnect2(t *testing.T) {
 		},
 	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.PGX}, name, func(t *testing.T, db *testdb.DB) {
-			opened := *db
-			opened.DB = open(db.DSN)
-			t.Cleanup(func() { require.OK(t, opened.Close()) })
+			opened := db.WithPool(t, open(db.DSN))
 
-			s := fixture.New(t, &opened, fixture.Consumer("billing"))
+			s := fixture.New(t, opened, fixture.Consumer("billing"))
 			pool := pgxinbox.NewPool(s.Inbox, nil)
 
 			for _, result := range []error{errDeclined, nil, nil} {

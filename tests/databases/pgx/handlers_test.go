@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -100,13 +101,7 @@ func TestPgxWorksInInTxOfAStoredMessage(t *testing.T) {
 	s := newService(t, 4)
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
-	sub, err := s.Inbox.Subscriber("billing", broker)
-	require.OK(t, err)
-
-	defer func() { require.OK(t, sub.Close()) }()
-
-	stored, err := sub.Subscribe(t.Context(), "orders")
-	require.OK(t, err)
+	stored, _ := fixture.Subscribe(t, s.Inbox, broker)
 	require.OK(t, broker.Publish("orders", message.NewMessage("e1", nil)))
 
 	msg := require.Await(t, "the stored message", stored)
@@ -149,13 +144,8 @@ func TestOneCopyWritesAThousandMessages(t *testing.T) {
 		}
 
 		tx, _ := pgxinbox.TxFromContext(ctx)
-		events := make([]string, len(msgs))
 
-		for i, msg := range msgs {
-			events[i] = msg.UUID
-		}
-
-		return s.copyAll(ctx, tx, events...)
+		return s.copyAll(ctx, tx, running.UUIDs(msgs)...)
 	})
 	handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, charge(msg) })
 

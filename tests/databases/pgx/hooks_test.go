@@ -204,11 +204,11 @@ func TestOnlyAHookThatCannotRunIsRefused(t *testing.T) {
 
 			s, pool := c.start(t)
 
-			_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				identities(msg.Context(), pool, 1) // ignores its errors
+			err := s.Handle("order", func(ctx context.Context) error {
+				identities(ctx, pool, 1) // ignores its errors
 
-				return nil, nil
-			})(message.NewMessage("order", nil))
+				return nil
+			})
 
 			if c.isSkipped {
 				require.ErrorNames(t, err, "could run as another tenant", "to AfterRelease")
@@ -431,11 +431,9 @@ func TestAHookThatRejectsATenantNeedsThatTenantAfterTheInbox(t *testing.T) {
 	require.Equal(t, "outages", s.Log.Count("database-outage"), 0)
 
 	early, cancel := context.WithCancel(as(t.Context(), "suspended"))
-	held := make(chan error)
-
-	go func() {
-		held <- fixture.Handle(s.Inbox, message.NewMessageWithContext(early, "early", nil), func(context.Context) error { return nil })
-	}()
+	held := running.Go(func() error {
+		return fixture.Handle(s.Inbox, message.NewMessageWithContext(early, "early", nil), func(context.Context) error { return nil })
+	})
 
 	require.Eventually(t, "an early tenant looks like an outage", func() bool { return s.Log.Count("database-outage") > 0 })
 	cancel()

@@ -53,9 +53,8 @@ func newServiceOn(t testing.TB, db *testdb.DB, pool *pgxpool.Pool, opts ...inbox
 	t.Helper()
 	t.Cleanup(pool.Close)
 
-	shared := &testdb.DB{DB: testdb.OnPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+	shared := db.WithPool(t, testdb.OnPool(pool))
 	shared.SetMaxOpenConns(int(pool.Config().MaxConns))
-	t.Cleanup(func() { shared.Close() })
 
 	opts = append([]inbox.Option{inbox.WithoutPreparedStatements(), fixture.Consumer("billing")}, opts...)
 

@@ -74,6 +74,16 @@ func (a *adopter) adopt(t *testing.T, config *pgxpool.Config, opts ...inbox.Opti
 	require.OK(t, a.Inbox.Migrate(t.Context()))
 }
 
+// startShop returns a service that has adopted a pool with pgx's defaults.
+func startShop(t *testing.T) *adopter {
+	t.Helper()
+
+	a, config := newShop(t)
+	a.adopt(t, config)
+
+	return a
+}
+
 // charge writes an effect in a transaction of the repository.
 func (a *adopter) charge(ctx context.Context, effect string) error {
 	return pgx.BeginFunc(ctx, a.joined, func(tx pgx.Tx) error {
@@ -160,13 +170,13 @@ func TestNewLeavesAConnectionForWebRequests(t *testing.T) {
 
 	const handlers = 8
 
-	entered, ended := make(chan struct{}, handlers), make(chan error, 1)
+	entered := make(chan struct{}, handlers)
 	busy, finish := context.WithCancel(t.Context())
 
 	defer finish()
 
-	go func() {
-		ended <- running.Concurrently(handlers, func(i int) error {
+	ended := running.Go(func() error {
+		return running.Concurrently(handlers, func(i int) error {
 			return a.Handle(fmt.Sprint("order-", i), func(context.Context) error {
 				entered <- struct{}{}
 
@@ -175,7 +185,7 @@ func TestNewLeavesAConnectionForWebRequests(t *testing.T) {
 				return nil
 			})
 		})
-	}()
+	})
 
 	for range config.MaxConns - 1 {
 		require.Await(t, "a handler", entered)
@@ -194,8 +204,7 @@ func TestNewLeavesAConnectionForWebRequests(t *testing.T) {
 func TestNewAddsNoRoundTripToATransaction(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 
 	place := func(ctx context.Context, pool repositoryPool) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {

@@ -84,8 +84,7 @@ func TestRequestsPassBesideABacklogOnAPoolOfTwo(t *testing.T) {
 func TestRequestsPassBesideFourStoredBacklogs(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 
 	var calls atomic.Int32
 
@@ -132,11 +131,9 @@ func TestRequestsPassBesideFourStoredBacklogs(t *testing.T) {
 func handleAll(t *testing.T, events int, handle func(i int, id string) error) {
 	t.Helper()
 
-	done := make(chan error, 1)
-
-	go func() {
-		done <- running.Concurrently(events, func(i int) error { return handle(i, fmt.Sprint("order-", i)) })
-	}()
+	done := running.Go(func() error {
+		return running.Concurrently(events, func(i int) error { return handle(i, fmt.Sprint("order-", i)) })
+	})
 
 	require.OK(t, require.Await(t, "the events", done))
 }
@@ -150,8 +147,7 @@ func (a *adopter) readOnOriginalPool(ctx context.Context) error {
 func TestHandlersMayReadOnTheOriginalPoolBesideAListener(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 	a.listen(t)
 
 	handleAll(t, 100, func(_ int, id string) error { return a.Handle(id, a.readOnOriginalPool) })
@@ -161,8 +157,7 @@ func TestHandlersMayReadOnTheOriginalPoolBesideAListener(t *testing.T) {
 func TestFourInboxesShareOnePool(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 
 	inboxes := make([]*inbox.Inbox, 4)
 	for i := range inboxes {
@@ -188,8 +183,7 @@ func TestFourInboxesShareOnePool(t *testing.T) {
 func TestQuickEventsPassAListenerAndTwoSlowHandlers(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 	a.listen(t)
 
 	var slow atomic.Int32
@@ -215,8 +209,7 @@ func TestQuickEventsPassAListenerAndTwoSlowBacklogs(t *testing.T) {
 
 	const slowCall, mostSlowCalls = time.Second, 60
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 	a.listen(t)
 
 	var calls [2]atomic.Int32
@@ -261,8 +254,7 @@ func TestQuickEventsPassAListenerAndTwoSlowBacklogs(t *testing.T) {
 func TestThreeSlowConsumersMayReadOnTheOriginalPoolBesideAListener(t *testing.T) {
 	t.Parallel()
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 	a.listen(t)
 
 	var calls atomic.Int32
@@ -353,8 +345,7 @@ func TestABacklogGivesUpOldConnections(t *testing.T) {
 func TestAHandlersRowsCostFewAllocationsAndMayBeKept(t *testing.T) { //nolint:paralleltest // counts allocations
 	const rowCount = 5000
 
-	a, config := newShop(t)
-	a.adopt(t, config)
+	a := startShop(t)
 
 	require.OK(t, a.Handle("order-1", func(ctx context.Context) (err error) {
 		var first []byte

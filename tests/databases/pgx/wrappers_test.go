@@ -97,12 +97,10 @@ func forEachWrapping(t *testing.T, test func(t *testing.T, s *service, wrapped *
 				connector = wrap(connector)
 			}
 
-			wrapped := *db
-			wrapped.DB = sql.OpenDB(connector)
+			wrapped := db.WithPool(t, sql.OpenDB(connector))
 			wrapped.SetMaxIdleConns(0)
-			t.Cleanup(func() { require.OK(t, wrapped.Close()) })
 
-			billing := fixture.New(t, &wrapped, inbox.WithoutPreparedStatements(), fixture.Consumer("billing"))
+			billing := fixture.New(t, wrapped, inbox.WithoutPreparedStatements(), fixture.Consumer("billing"))
 			test(t, &service{Service: billing, pool: pool, effects: pgx.Identifier{db.Schema, "effects"}}, wrapped.DB)
 		})
 	}

@@ -19,8 +19,8 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -74,12 +74,8 @@ func TestAddHandler(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			s, router, orders := newService(t, openPipelined), running.NewRouter(t), running.NewBroker()
-
-			_, err := s.Inbox.AddConsumerHandler(router, "billing", "orders", orders,
-				func(msg *message.Message) error { return s.charge(msg.Context()) }, opts...)
-			require.OK(t, err)
-			running.Run(t, router)
+			s := newService(t, openPipelined)
+			orders := fixture.Serve(t, s.Inbox, func(msg *message.Message) error { return s.charge(msg.Context()) }, opts...)
 
 			require.Eventually(t, "an event takes three round trips", func() bool { // the subscription's start has its own
 				return s.roundTrips(func(id string) { orders.DeliverIDs(t, id) }) == 3

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -48,9 +49,7 @@ func TestAWaiterMissesThePoolsHook(t *testing.T) {
 
 			var got string
 
-			done := make(chan error, 1)
-
-			go func() { done <- db.QueryRowContext(as(t.Context(), "waiter"), currentTenant).Scan(&got) }()
+			done := running.Go(func() error { return db.QueryRowContext(as(t.Context(), "waiter"), currentTenant).Scan(&got) })
 
 			require.Eventually(t, "a waiter", func() bool { return s.db.Stats().WaitCount > 0 })
 
@@ -77,9 +76,7 @@ func TestAFailedHookLeavesNoClosedConnectionInThePool(t *testing.T) {
 	defer stop()
 
 	slowTenant := s.admin.Schema + "'; SELECT pg_sleep(60), '"
-	done := make(chan error, 1)
-
-	go func() { done <- s.db.PingContext(as(ctx, slowTenant)) }()
+	done := running.Go(func() error { return s.db.PingContext(as(ctx, slowTenant)) })
 
 	require.Eventually(t, "the hook's statement", func() bool {
 		return s.admin.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '"+s.admin.Schema+"'") > 0

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
-	"net/url"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -76,12 +75,7 @@ func newShop(t *testing.T, engine testdb.Engine) *shop {
 		CREATE POLICY own_rows ON %[3]s USING (tenant = current_setting('app.tenant', true))`, role, admin.Schema, accounts))
 	t.Cleanup(func() { admin.Exec(t, "DROP OWNED BY "+role+"; DROP ROLE "+role) })
 
-	dsn, err := url.Parse(admin.DSN)
-	require.OK(t, err)
-
-	dsn.RawQuery += "&role=" + role
-
-	return &shop{admin: admin, dsn: dsn.String(), sign: "UPDATE " + accounts + " SET signed = signed || $1"}
+	return &shop{admin: admin, dsn: admin.DSN + "&role=" + role, sign: "UPDATE " + accounts + " SET signed = signed || $1"}
 }
 
 func (s *shop) connect(t *testing.T, connector driver.Connector) {

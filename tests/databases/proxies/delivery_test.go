@@ -3,7 +3,6 @@ package proxies_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -43,27 +42,12 @@ func charge(db *testdb.DB, runs *atomic.Int32) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		runs.Add(1)
 
-		tx, ok := inbox.TxFromContext(msg.Context())
-		if !ok {
-			return nil, errors.New("the handler has no transaction")
-		}
-
-		err := db.WriteEffect(msg.Context(), tx, msg.UUID)
-		if err != nil {
+		if err := db.WriteEffectInTx(msg.Context(), msg.UUID); err != nil {
 			return nil, err
 		}
 
 		return message.Messages{message.NewMessage("receipt of "+msg.UUID, nil)}, nil
 	}
-}
-
-func eventIDs(prefix string, n int) []string {
-	ids := make([]string, n)
-	for i := range ids {
-		ids[i] = fmt.Sprintf("%s-%d", prefix, i)
-	}
-
-	return ids
 }
 
 // together calls fn at the same time for all ids, copies times for each.
@@ -86,6 +70,15 @@ func together(ids []string, copies int, fn func(id string) error) error {
 	all.Wait()
 
 	return errors.Join(errs...)
+}
+
+// deliverTogether delivers copies of each event at the same time, each copy once.
+func deliverTogether(ib *inbox.Inbox, h message.HandlerFunc, ids []string, copies int) error {
+	return together(ids, copies, func(id string) error {
+		_, err := deliver(ib, h, id)
+
+		return err
+	})
 }
 
 // requireAllOnce fails unless each event has one effect and one row in the ledger.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,21 +24,12 @@ func forEachStricterLevel(t *testing.T, sentence string, fn func(t *testing.T, d
 				t.Run(engine.Name+" "+level.String(), func(t *testing.T) {
 					t.Parallel()
 
-					db := testdb.Open(t, engine)
+					db := testdb.OpenWithEffects(t, engine)
 					db.SetMaxOpenConns(20)
-					db.EffectsTable(t)
 					fn(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: level}))
 				})
 			}
 		}
-	})
-}
-
-func awaitWaitingClaim(t *testing.T, db *testdb.DB) {
-	t.Helper()
-	require.Eventually(t, "a claim waits", func() bool {
-		return db.Int(t, `SELECT count(*) FROM pg_stat_activity
-			WHERE wait_event_type = 'Lock' AND query LIKE '%INSERT INTO "`+db.Schema+`"."inbox"%'`) > 0
 	})
 }
 
@@ -49,20 +41,17 @@ func TestIsolation(t *testing.T) {
 			var (
 				runs, retried atomic.Int32
 				ib            = newInbox(t, db, level, retries(&retried))
-				ids           = eventIDs("event", 2)
+				ids           = running.Numbered("event-%d", 2)
 			)
 
 			h := func(msg *message.Message) ([]*message.Message, error) {
-				awaitWaitingClaim(t, db) // by a duplicate, whose snapshot is then older than this transaction's commit
+				// The waiting claim is a duplicate's, whose snapshot is then older than this transaction's commit.
+				db.AwaitLock(t, "%INSERT INTO "+db.Table("inbox")+"%")
 
 				return charge(db, &runs)(msg)
 			}
 
-			require.OK(t, together(ids, 8, func(id string) error {
-				_, err := deliver(ib, h, id)
-
-				return err
-			}))
+			require.OK(t, deliverTogether(ib, h, ids, 8))
 			requireAllOnce(t, db, ids...)
 			require.Equal(t, "runs", int(runs.Load()), len(ids))
 
@@ -79,7 +68,7 @@ func TestIsolation(t *testing.T) {
 			var (
 				runs, retried atomic.Int32
 				ib            = newInbox(t, db, level, retries(&retried))
-				ids           = eventIDs("event", 16)
+				ids           = running.Numbered("event-%d", 16)
 				reads         atomic.Int32
 				meet          sync.WaitGroup
 			)
@@ -130,7 +119,7 @@ func TestIsolation(t *testing.T) {
 		var (
 			runs atomic.Int32
 			ib   = newInbox(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable}))
-			ids  = eventIDs("booking", 16)
+			ids  = running.Numbered("booking-%d", 16)
 		)
 
 		book := func(msg *message.Message) ([]*message.Message, error) {

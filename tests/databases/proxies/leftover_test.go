@@ -37,7 +37,7 @@ func TestPgBouncerWithClientsThatLeaveStatementsBehind(t *testing.T) {
 				runs    atomic.Int32
 				h       = charge(db, &runs)
 				publish = startConsumer(t, db.New(t, inbox.WithoutPreparedStatements()), h)
-				ids     = eventIDs("event", 50)
+				ids     = running.Numbered("event-%d", 50)
 			)
 
 			leaveStatementsBehind(t, proxy)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -45,35 +46,23 @@ func TestServerThatGoesAwayDuringCommits(t *testing.T) {
 				var (
 					runs atomic.Int32
 					ib   = newInbox(t, db, inbox.WithTxTimeout(require.Patience))
-					ids  = eventIDs(engine.Name, 16)
+					ids  = running.Numbered(engine.Name+"-%d", 16)
 					h    = charge(db, &runs)
 				)
 
 				// The first events fill the pool with connections that have prepared statements.
-				require.OK(t, together(eventIDs("before", 16), 1, func(id string) error {
-					_, err := deliver(ib, h, id)
-
-					return err
-				}))
+				require.OK(t, deliverTogether(ib, h, running.Numbered("before-%d", 16), 1))
 				db.Exec(t, "DELETE FROM "+db.Table("effects"))
 				db.Exec(t, "DELETE FROM "+db.Table("inbox"))
 
 				session := holdCommits(t, server, db)
-				gone := make(chan error, 1)
-
-				go func() {
-					gone <- together(ids, 2, func(id string) error {
-						_, _ = deliver(ib, h, id) // an error if the server is back before the inbox notices
-
-						return nil
-					})
-				}()
+				gone := running.Go(func() error { return deliverTogether(ib, h, ids, 2) })
 
 				awaitCommits(t, session, len(ids)/2)
 				require.OK(t, end.now(server))
 				require.OK(t, session.Close())
 				require.OK(t, server.Start(t.Context()))
-				require.OK(t, <-gone)
+				<-gone // with an error if the server is back before the inbox notices
 				require.OK(t, together(ids, 2, func(id string) error { return untilHandled(ib, h, id) }))
 				db.SetMaxIdleConns(0) // closes connections that are still broken
 

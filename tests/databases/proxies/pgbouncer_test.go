@@ -4,7 +4,6 @@ package proxies_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -38,10 +38,7 @@ var unprepared = []struct {
 func startProxy(t *testing.T) string {
 	t.Helper()
 
-	postgres, err := servers.FromEnv("postgres")
-	require.OK(t, err)
-
-	proxy := servers.NewPgBouncer(t.TempDir(), postgres)
+	proxy := servers.NewPgBouncer(t.TempDir(), servers.Addr(t, "postgres"))
 
 	t.Cleanup(func() { require.OK(t, proxy.Stop(context.Background())) })
 	require.OK(t, proxy.Start(t.Context()))
@@ -67,10 +64,7 @@ func TestPgBouncer(t *testing.T) {
 
 			db := openThrough(t, startProxy(t), way.engine, way.settings)
 
-			var path string
-
-			require.OK(t, db.QueryRowContext(t.Context(), "SHOW search_path").Scan(&path))
-			require.Equal(t, "search_path", path, "pg_catalog")
+			require.Equal(t, "search_path", db.Lines(t, "SHOW search_path"), []string{"pg_catalog"})
 
 			var (
 				runs atomic.Int32
@@ -89,7 +83,7 @@ func TestPgBouncer(t *testing.T) {
 			require.Equal(t, "runs", runs.Load(), 1)
 
 			// There are more clients than the proxy has connections, and every event is delivered four times.
-			ids := eventIDs("event", 8*servers.PgBouncerPoolSize)
+			ids := running.Numbered("event-%d", 8*servers.PgBouncerPoolSize)
 
 			require.OK(t, together(ids, 4, func(id string) error {
 				outputs, err := deliver(ib, h, id)
@@ -117,11 +111,7 @@ func TestPgBouncer(t *testing.T) {
 			ib   = newInbox(t, db, inbox.WithoutPreparedStatements())
 		)
 
-		require.OK(t, together([]string{"e1"}, 32, func(id string) error {
-			_, err := deliver(ib, charge(db, &runs), id)
-
-			return err
-		}))
+		require.OK(t, deliverTogether(ib, charge(db, &runs), []string{"e1"}, 32))
 		require.Equal(t, "runs", runs.Load(), 1)
 		requireAllOnce(t, db, "e1")
 	})
@@ -140,19 +130,13 @@ func TestPgBouncerWithPreparedStatements(t *testing.T) {
 			db := openThrough(t, proxy, testdb.PQ, "")
 			correct := newInbox(t, db, inbox.WithoutPreparedStatements())
 
-			pool, err := sql.Open(engine.Driver, proxy)
-			require.OK(t, err)
-
-			defer pool.Close()
-
-			wrong, err := inbox.New(pool, inbox.Postgres, inbox.WithTable(db.Inbox()), asBilling)
-			require.OK(t, err)
+			wrong := testdb.Reopen(t, engine, proxy, db.Schema).NewUnmigrated(t, asBilling)
 
 			var (
 				runs   atomic.Int32
 				failed atomic.Int32
 				h      = charge(db, &runs)
-				ids    = eventIDs("event", 64)
+				ids    = running.Numbered("event-%d", 64)
 			)
 
 			// An inbox whose look at the database fails, too, holds its messages.
@@ -160,10 +144,7 @@ func TestPgBouncerWithPreparedStatements(t *testing.T) {
 			defer cancel()
 
 			require.OK(t, together(ids, 4, func(id string) error {
-				msg := message.NewMessage(id, nil)
-				msg.SetContext(ctx)
-
-				if _, err := wrong.Middleware(h)(msg); err != nil {
+				if _, err := wrong.Middleware(h)(message.NewMessageWithContext(ctx, id, nil)); err != nil {
 					failed.Add(1)
 				}
 
@@ -172,11 +153,7 @@ func TestPgBouncerWithPreparedStatements(t *testing.T) {
 
 			t.Logf("%d of 256 deliveries failed", failed.Load()) // none if PgBouncer supports prepared statements
 
-			require.OK(t, together(ids, 1, func(id string) error { // redelivers until it succeeds
-				_, err := deliver(correct, h, id)
-
-				return err
-			}))
+			require.OK(t, deliverTogether(correct, h, ids, 1)) // as the broker's redeliveries
 			requireAllOnce(t, db, ids...)
 		})
 	}

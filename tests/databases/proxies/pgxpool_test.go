@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"strings"
 	"testing"
 	"time"
 
@@ -62,19 +61,16 @@ func TestAStatementThatWaitsForItsOwnHandlerFailsTheAttemptBehindPgBouncer(t *te
 	require.OK(t, db.WriteEffect(t.Context(), db, "account"))
 
 	for _, id := range running.Numbered("order-%d", 5) {
-		failed := make(chan error, 1)
-
-		go func() {
-			failed <- fixture.Handle(ib, message.NewMessage(id, nil), func(ctx context.Context) error {
+		failed := running.Go(func() error {
+			return fixture.Handle(ib, message.NewMessage(id, nil), func(ctx context.Context) error {
 				update := "UPDATE " + db.Table("effects") + " SET note = 'changed'"
 				_, inside := pool.Exec(ctx, update)
 				_, outside := pool.Exec(inbox.WithoutTx(ctx), update)
 
 				return cmp.Or(inside, outside)
 			})
-		}()
+		})
 
-		err := require.Await(t, "the end of the attempt", failed)
-		require.Equal(t, "the error names the cause", err != nil && strings.Contains(err.Error(), "a statement outside its transaction"), true)
+		require.ErrorNames(t, require.Await(t, "the end of the attempt", failed), "a statement outside its transaction")
 	}
 }

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // The lease for the upkeep must hold, although each transaction may use another connection, and share a session with
@@ -21,13 +23,9 @@ func TestUpkeepThroughPgBouncer(t *testing.T) {
 		t.Run(way.name, func(t *testing.T) {
 			t.Parallel()
 
-			var (
-				runs, working, most atomic.Int32
+			var runs, working, most atomic.Int32
 
-				db      = openThrough(t, startProxy(t), way.engine, way.settings)
-				ctx, up = context.WithCancel(t.Context())
-				ended   = make(chan error, 3)
-			)
+			db := openThrough(t, startProxy(t), way.engine, way.settings)
 
 			opts := []inbox.Option{
 				inbox.WithoutPreparedStatements(), inbox.WithRetention(time.Hour),
@@ -35,22 +33,16 @@ func TestUpkeepThroughPgBouncer(t *testing.T) {
 					most.Store(max(most.Load(), working.Add(1)))
 					defer working.Add(-1)
 
-					return db.PingContext(ctx) // takes a while
+					return db.PingContext(t.Context()) // takes a while
 				}),
 			}
 			ib := newInbox(t, db, opts...)
 
-			require.OK(t, together(eventIDs("old", 20), 1, func(id string) error {
-				_, err := deliver(ib, charge(db, &runs), id)
-
-				return err
-			}))
+			require.OK(t, deliverTogether(ib, charge(db, &runs), running.Numbered("old-%d", 20), 1))
 			db.Exec(t, "UPDATE "+db.Table("inbox")+" SET processed_at = processed_at - interval '2 hours'")
 
-			for range cap(ended) {
-				another := newInbox(t, db, opts...)
-
-				go func() { ended <- another.Run(ctx) }()
+			for range 3 {
+				fixture.StartUpkeep(t, newInbox(t, db, opts...))
 			}
 
 			require.Eventually(t, "old rows are gone", func() bool {
@@ -60,16 +52,7 @@ func TestUpkeepThroughPgBouncer(t *testing.T) {
 
 			// Settings of the upkeep's transactions must not stay on the connection for the next client.
 			for range 8 {
-				var wait string
-
-				require.OK(t, db.QueryRowContext(t.Context(), "SHOW lock_timeout").Scan(&wait))
-				require.Equal(t, "lock_timeout", wait, "0")
-			}
-
-			up()
-
-			for range cap(ended) {
-				require.OK(t, require.Await(t, "the end of Run", ended))
+				require.Equal(t, "lock_timeout", db.Lines(t, "SHOW lock_timeout"), []string{"0"})
 			}
 		})
 	}

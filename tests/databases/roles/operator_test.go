@@ -27,8 +27,7 @@ func TestActionsWithoutADeletePolicyFail(t *testing.T) {
 			"CREATE POLICY i ON " + table + " FOR INSERT WITH CHECK (true)")
 	}
 
-	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()))
-	require.OK(t, err)
+	ib := role.NewUnmigrated(t)
 
 	ctx := t.Context()
 	_, purging := ib.Purge(ctx, 0)
@@ -66,8 +65,7 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	role, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT, UPDATE, DELETE ON inbox, inbox_payloads TO shop_service")
 	logger := fixture.NewLog()
 
-	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), inbox.WithLogger(logger))
-	require.OK(t, err)
+	ib := role.NewUnmigrated(t, inbox.WithLogger(logger))
 
 	n, err := ib.Discard(t.Context(), testdb.Dead(t, ib)[0].Key)
 	require.OK(t, err)

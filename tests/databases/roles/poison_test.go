@@ -2,7 +2,6 @@ package roles_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -35,9 +34,7 @@ func TestPoisonCopiesNeedOnlyTheRightsFromTheDocumentation(t *testing.T) {
 	poisontopic.AwaitUnpublished(t, owner, 1)
 
 	for _, line := range log.Errors() {
-		if strings.Contains(fmt.Sprint(line.Err), "permission denied") {
-			t.Errorf("%s: %v", line.Msg, line.Err)
-		}
+		require.Lacks(t, fmt.Sprint(line.Err), "permission denied")
 	}
 
 	poison.Down.Store(false)

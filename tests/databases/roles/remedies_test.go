@@ -8,7 +8,6 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -41,12 +40,8 @@ func TestCollisionsAreLinkedAfterTheGrant(t *testing.T) {
 
 	owner := testdb.OpenWithEffects(t, testdb.PGX)
 	service, grant := newRole(t, owner, scriptsIn(t, securityPage)[0])
-	log, router, orders := fixture.NewLog(), running.NewRouter(t), running.NewBroker()
-	ib := service.New(t, inbox.WithLogger(log))
-	_, err := ib.AddConsumerHandler(router, "billing", "orders", orders,
-		func(*message.Message) error { return nil }, inbox.WithCollisionDeadLetters())
-	require.OK(t, err)
-	running.Run(t, router)
+	s := fixture.New(t, service)
+	orders := fixture.Serve(t, s.Inbox, func(*message.Message) error { return nil }, inbox.WithCollisionDeadLetters())
 	orders.DeliverIDs(t, "first")
 	grant("REVOKE INSERT ON inbox_steps FROM shop_service")
 
@@ -67,5 +62,5 @@ func TestCollisionsAreLinkedAfterTheGrant(t *testing.T) {
 	grant("GRANT INSERT ON inbox_steps TO shop_service")
 	collideAndErase("after")
 	require.Equal(t, "further dead letters", len(testdb.Dead(t, operator))-len(unlinked), 0)
-	require.Equal(t, "warnings", len(log.Warnings("unlinked-collision")), 1)
+	require.Equal(t, "warnings", len(s.Log.Warnings("unlinked-collision")), 1)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"net/url"
 	"os"
 	"regexp"
 	"strings"
@@ -28,11 +27,13 @@ import (
 
 func TestMain(m *testing.M) { leaks.Verify(m) }
 
+func doNothing(context.Context) error { return nil }
+
 func TestAServiceWithTheRightsFromTheDocumentation(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "can handle events, and only the upkeep can forget them", func(t *testing.T, owner *testdb.DB) {
-		scripts := scriptsIn(t, "../../../docs/security.md")
+		scripts := scriptsIn(t, securityPage)
 		service, grant := newRole(t, owner, scripts[0])
 		ib := service.New(t) // has nothing to migrate
 		require.OK(t, ib.Ready(t.Context()))
@@ -67,20 +68,17 @@ func TestSomebodyWhoOnlyLooks(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "sees what is in the partitions", func(t *testing.T, owner *testdb.DB) {
 		ib := owner.New(t, inbox.WithPartitioning(24*time.Hour), fixture.Consumer("billing"))
-		handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 		unfinished := uuid.Must(uuid.NewV7()).String()
 
 		for _, id := range []string{unfinished, uuid.Must(uuid.NewV7()).String(), "untimed"} {
-			_, err := handle(message.NewMessage(id, nil))
-			require.OK(t, err)
+			require.OK(t, fixture.Handle(ib, message.NewMessage(id, nil), doNothing))
 		}
 
 		owner.Exec(t, "UPDATE "+owner.Table("inbox")+" SET processed_at = NULL WHERE event_id = '"+unfinished+"'")
 
-		rights := scriptsIn(t, "../../../docs/security.md")[0]
+		rights := scriptsIn(t, securityPage)[0]
 		reader, _ := newRole(t, owner, regexp.MustCompile(`GRANT SELECT, .* ON`).ReplaceAllString(rights, "GRANT SELECT ON"))
-		looking, err := inbox.New(reader.DB, inbox.Postgres, inbox.WithTable(reader.Inbox()))
-		require.OK(t, err)
+		looking := reader.NewUnmigrated(t)
 
 		partitions, err := looking.Partitions(t.Context())
 		require.OK(t, err)
@@ -100,7 +98,7 @@ func TestWhoMayNotResumeAConsumerCannotPauseIt(t *testing.T) {
 
 	db := testdb.OpenWithEffects(t, testdb.PGX)
 
-	service, grant := newRole(t, db, scriptsIn(t, "../../../docs/security.md")[0])
+	service, grant := newRole(t, db, scriptsIn(t, securityPage)[0])
 	grant("REVOKE DELETE ON inbox_upkeep FROM shop_service")
 	require.ErrorNames(t, service.New(t).Pause(t.Context(), "billing"), "permission denied")
 }
@@ -113,10 +111,9 @@ func TestARoleWithoutPolicies(t *testing.T) {
 	db.New(t, inbox.WithRowLevelSecurity())
 
 	service, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA "+db.Schema+" TO shop_service")
-	ib, err := inbox.New(service.DB, inbox.Postgres, inbox.WithTable(db.Inbox()))
-	require.OK(t, err)
+	ib := service.NewUnmigrated(t)
 
-	_, err = ib.Migrations(t.Context())
+	_, err := ib.Migrations(t.Context())
 	require.ErrorNames(t, err, "row-level security", "CREATE POLICY")
 
 	_, advice, _ := strings.Cut(err.Error(), "as their owner: ")
@@ -131,22 +128,15 @@ func TestAServiceThatLosesARight(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "holds its messages until it has that again", func(t *testing.T, owner *testdb.DB) {
-		service, grant := newRole(t, owner, scriptsIn(t, "../../../docs/security.md")[0])
-		logger := fixture.NewLog()
-		handler := service.New(t, inbox.WithLogger(logger), fixture.Consumer("billing")).
-			Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
+		service, grant := newRole(t, owner, scriptsIn(t, securityPage)[0])
+		s := fixture.New(t, service, fixture.Consumer("billing"))
 
 		grant("REVOKE INSERT ON inbox FROM shop_service")
 
-		handled := make(chan error, 1)
+		handled := running.Go(func() error { return s.Handle("e1", doNothing) })
 
-		go func() {
-			_, err := handler(message.NewMessage("e1", nil))
-			handled <- err
-		}()
-
-		require.Eventually(t, "the log tells of it", func() bool { return len(logger.Errors()) == 1 })
-		require.ErrorNames(t, logger.Errors()[0].Err, "docs/security.md", "permission denied")
+		require.Eventually(t, "the log tells of it", func() bool { return len(s.Log.Errors()) == 1 })
+		require.ErrorNames(t, s.Log.Errors()[0].Err, "docs/security.md", "permission denied")
 		grant("GRANT INSERT ON inbox TO shop_service")
 		require.OK(t, require.Await(t, "the message", handled))
 	})
@@ -189,7 +179,7 @@ func TestAPublishingServiceWithTheRightsFromTheDocumentation(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "deletes published messages, and its upkeep sends the rest", func(t *testing.T, owner *testdb.DB) {
-		scripts := scriptsIn(t, "../../../docs/security.md")
+		scripts := scriptsIn(t, securityPage)
 		service, grant := newRole(t, owner, scripts[0])
 		service.SetTiming(t, func(d *timing.Durations) { d.Resend = 100 * time.Millisecond })
 
@@ -214,7 +204,7 @@ func TestAHandlerThatChangesItsRole(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "fails with an error that names the privilege", func(t *testing.T, owner *testdb.DB) {
-		service, grant := newRole(t, owner, scriptsIn(t, "../../../docs/security.md")[0])
+		service, grant := newRole(t, owner, scriptsIn(t, securityPage)[0])
 		grant("CREATE ROLE shop_service_tenant; GRANT shop_service_tenant TO shop_service")
 		t.Cleanup(func() { owner.Exec(t, "DROP ROLE "+owner.Schema+"_service_tenant") })
 
@@ -226,12 +216,11 @@ func TestAHandlerThatChangesItsRole(t *testing.T) {
 				return message.Messages{message.NewMessage("invoice", nil)}, err
 			})
 
-		handled := make(chan error, 1)
-
-		go func() {
+		handled := running.Go(func() error {
 			_, err := handler(message.NewMessage("e1", nil))
-			handled <- err
-		}()
+
+			return err
+		})
 
 		require.ErrorNames(t, require.Await(t, "the message", handled), "docs/security.md", "permission denied")
 	})
@@ -267,10 +256,6 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 	retrying, err := ib.Subscriber("billing", broker, inbox.WithStoreOnFailure(), soon)
 	require.OK(t, err)
 
-	write := func(ctx context.Context, tx *sql.Tx, effect string) error {
-		return db.WriteEffect(ctx, tx, effect)
-	}
-
 	var charges, mails atomic.Int32
 
 	router.AddHandler("billing", "orders", retrying, "invoices", broker, func(msg *message.Message) ([]*message.Message, error) {
@@ -278,9 +263,7 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 			return nil, errors.New("no money")
 		}
 
-		tx, _ := inbox.TxFromContext(msg.Context())
-
-		return message.Messages{message.NewMessage("invoice", nil)}, write(msg.Context(), tx, "charge")
+		return message.Messages{message.NewMessage("invoice", nil)}, db.WriteEffectInTx(msg.Context(), "charge")
 	}).AddMiddleware(ib.Middleware)
 
 	storing, err := ib.Subscriber("mailer", broker, soon)
@@ -295,7 +278,7 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 			return err
 		}
 
-		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return write(msg.Context(), tx, "mail") })
+		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return db.WriteEffect(msg.Context(), tx, "mail") })
 	})
 
 	stop := running.Run(t, router)
@@ -311,13 +294,7 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 func as(t *testing.T, db *testdb.DB, role string) *testdb.DB {
 	t.Helper()
 
-	dsn, err := url.Parse(db.DSN)
-	require.OK(t, err)
-
-	dsn.User = url.User(role)
-	dsn.RawQuery += "&search_path=" + db.Schema
-
-	return testdb.Reopen(t, db.Engine, dsn.String(), db.Schema)
+	return testdb.Reopen(t, db.Engine, db.DSN+"&search_path="+db.Schema, db.Schema).AsRole(t, role)
 }
 
 var (

@@ -43,10 +43,7 @@ type tenant struct {
 func newTenant(t *testing.T, opts ...inbox.Option) *tenant {
 	t.Helper()
 
-	server, err := servers.New("postgres", t.TempDir())
-	require.OK(t, err)
-	require.OK(t, server.Start(t.Context()))
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
+	server := servers.StartPrivate(t, servers.NewPostgres(t.TempDir()))
 
 	// The schema need not be dropped, because the server is removed.
 	pool := testdb.OpenOn(t, testdb.PGX, server.Addr())
@@ -67,8 +64,7 @@ type tenantRouter struct {
 func start(t *testing.T, tenants map[string]*tenant) *tenantRouter {
 	t.Helper()
 
-	url, err := servers.FromEnv("nats")
-	require.OK(t, err)
+	url := servers.Addr(t, "nats")
 
 	stream := wmnats.JetStreamConfig{AutoProvision: true, DurablePrefix: "billing"}
 

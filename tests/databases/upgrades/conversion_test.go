@@ -1,28 +1,14 @@
 package upgrades_test
 
 import (
-	"errors"
 	"fmt"
-	"net/url"
-	"sync"
 	"testing"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-// holdLock locks a table until release is called.
-func holdLock(t *testing.T, db *testdb.DB, table, mode string) (release func()) {
-	t.Helper()
-
-	tx, err := db.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-	_, err = tx.ExecContext(t.Context(), "LOCK TABLE "+db.Table(table)+" IN "+mode+" MODE")
-	require.OK(t, err)
-
-	return func() { require.OK(t, tx.Rollback()) }
-}
 
 func TestConversion(t *testing.T) {
 	t.Parallel()
@@ -37,12 +23,12 @@ func TestConversion(t *testing.T) {
 		db.Exec(t, fmt.Sprintf(`CREATE FUNCTION %[1]s.pause() RETURNS trigger LANGUAGE plpgsql
 			AS 'BEGIN LOCK TABLE %[1]s.effects IN ROW SHARE MODE; RETURN NULL; END';
 			CREATE TRIGGER pause BEFORE UPDATE ON %[1]s.inbox_outputs EXECUTE FUNCTION %[1]s.pause()`, db.Schema))
-		release := holdLock(t, db, "effects", "EXCLUSIVE")
+		lock := db.Hold(t, "LOCK TABLE "+db.Table("effects")+" IN EXCLUSIVE MODE")
 
 		converting := launchService(t, current, db)
 		db.AwaitLock(t, "%UPDATE "+db.Table("inbox_outputs")+"%")
 		converting.Kill()
-		release()
+		require.OK(t, lock.Rollback())
 		require.Equal(t, "schema", describeSchema(t, db), before)
 		requireUpgraded(t, db, ids, outputs)
 	})
@@ -60,12 +46,12 @@ func TestConversion(t *testing.T) {
 
 	testdb.ForEach(t, postgres, "abandons an interrupted Repartition", func(t *testing.T, db *testdb.DB) {
 		outputs := seed(t, "035669b", db, ids)
-		release := holdLock(t, db, "inbox", "ACCESS SHARE") // prevents the exchange of the tables
+		lock := lockLikeADump(t, db, "inbox") // prevents the exchange of the tables
 
 		old := launchService(t, "035669b", db, "-failing", "-repartition")
 		require.Eventually(t, "the copy of the ledger", func() bool { return db.Int(t, "SELECT count(to_regclass($1))", db.Table("inbox_p_new")) == 1 })
 		old.Kill()
-		release()
+		require.OK(t, lock.Rollback())
 		requireUpgraded(t, db, ids, outputs, "-partitioned")
 	})
 
@@ -78,11 +64,7 @@ func TestConversion(t *testing.T) {
 		t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+role+"; DROP ROLE "+role) })
 		db.New(t)
 
-		dsn, err := url.Parse(db.DSN)
-		require.OK(t, err)
-
-		dsn.User = url.User(role)
-		requireUpgraded(t, testdb.Reopen(t, db.Engine, dsn.String(), db.Schema), ids, outputs)
+		requireUpgraded(t, db.AsRole(t, role), ids, outputs)
 	})
 
 	testdb.ForEach(t, legacyEngines, "is refused by the exported SQL, and done once by concurrent callers", func(t *testing.T, db *testdb.DB) {
@@ -95,19 +77,12 @@ func TestConversion(t *testing.T) {
 		require.ErrorNames(t, err, "legacy format", "inbox migrate")
 		require.Equal(t, "schema", describeSchema(t, db), before)
 
-		var (
-			callers sync.WaitGroup
-			errs    [4]error
-		)
-
-		for i := range errs {
-			ib := db.NewUnmigrated(t)
-
-			callers.Go(func() { errs[i] = ib.Migrate(t.Context()) })
+		callers := make([]*inbox.Inbox, 4)
+		for i := range callers {
+			callers[i] = db.NewUnmigrated(t)
 		}
 
-		callers.Wait()
-		require.OK(t, errors.Join(errs[:]...))
+		require.OK(t, running.Concurrently(len(callers), func(i int) error { return callers[i].Migrate(t.Context()) }))
 		requireUpgraded(t, db, ids, outputs)
 	})
 

@@ -9,6 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -58,23 +59,22 @@ func TestPurgeByAddress(t *testing.T) {
 			gate := "pg_advisory_xact_lock(hashtext('" + db.Schema + "'))"
 			s.onDelete(t, "BEFORE", "SET LOCAL lock_timeout = 0; PERFORM "+gate)
 
-			unlock := s.begin(t, "SELECT FROM "+ledger+" WHERE event_id = 'locked' FOR UPDATE")
-			change := s.begin(t, fmt.Sprintf(`SELECT %s;
+			lock := s.Hold(t, "SELECT FROM "+ledger+" WHERE event_id = 'locked' FOR UPDATE")
+			change := s.Hold(t, fmt.Sprintf(`SELECT %s;
 				UPDATE %[2]s SET event_type = 'other' WHERE event_id = 'moved';
 				UPDATE %[2]s SET processed_at = now() WHERE event_id = 'renewed'`, gate, ledger))
-			purged := make(chan error, 1)
-
-			go func() {
+			purged := running.Go(func() error {
 				_, err := s.Inbox.Purge(t.Context(), time.Hour)
-				purged <- err
-			}()
+
+				return err
+			})
 
 			db.AwaitLock(t, "%"+db.Schema+"%")
-			require.OK(t, change())
+			require.OK(t, change.Commit())
 			require.OK(t, require.Await(t, "the purge", purged))
 			s.requireWholeEvents(t, "locked", "moved", "renewed", "stored", "waiting")
 
-			require.OK(t, unlock())
+			require.OK(t, lock.Commit())
 			s.requirePurged(t, 2)
 			s.requireWholeEvents(t, "renewed", "stored", "waiting")
 		})
@@ -114,19 +114,6 @@ func (s *service) onDelete(t *testing.T, when, body string) {
 	t.Helper()
 	s.Exec(t, fmt.Sprintf(`CREATE FUNCTION %[1]s() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN %[2]s; RETURN NULL; END $$;
 		CREATE TRIGGER on_%[3]s %[3]s DELETE ON %[4]s EXECUTE FUNCTION %[1]s()`, s.Table("on_"+when), body, when, s.Table("inbox")))
-}
-
-// begin runs statements in a transaction, and leaves it open.
-func (s *service) begin(t *testing.T, statements string) (commit func() error) {
-	t.Helper()
-
-	tx, err := s.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-
-	_, err = tx.ExecContext(t.Context(), statements)
-	require.OK(t, err)
-
-	return tx.Commit
 }
 
 func (s *service) requirePurged(t *testing.T, want int64) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -47,9 +48,7 @@ func TestArchive(t *testing.T) {
 		}))
 		fill(t, s, 2500)
 
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, 2500)
+		s.requirePurged(t, 2500)
 		require.Equal(t, "archived", len(seen), 2500)
 		s.requireRows(t, "inbox", 0)
 	}))
@@ -87,9 +86,7 @@ func TestArchive(t *testing.T) {
 		s.process(t, "e1", "e2")
 		s.makeOld(t, 2*time.Hour)
 
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, 1)
+		s.requirePurged(t, 1)
 		s.requireRows(t, "inbox", 1)
 		s.requireRows(t, "inbox_outputs", 1)
 		require.Equal(t, "effects", s.Effects(t)["e1"], 2)
@@ -107,12 +104,11 @@ func TestArchive(t *testing.T) {
 		s.process(t, "e1")
 		s.makeOld(t, 2*time.Hour)
 
-		purged := make(chan error, 1)
-
-		go func() {
+		purged := running.Go(func() error {
 			_, err := s.Inbox.Purge(context.Background(), time.Hour)
-			purged <- err
-		}()
+
+			return err
+		})
 
 		require.Await(t, "the archive to be called", entered)
 

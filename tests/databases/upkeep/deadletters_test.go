@@ -28,18 +28,26 @@ func bury(t testing.TB, s *service, ids ...string) {
 	testdb.Bury(t, s.Inbox, billing, "", errRefused, letters...)
 }
 
+// newArchivingService keeps dead letters for an hour, and returns the calls of its archive.
+func newArchivingService(t testing.TB, db *testdb.DB) (*service, <-chan []inbox.Entry) {
+	t.Helper()
+
+	archived := make(chan []inbox.Entry, 10)
+	archive := func(_ context.Context, entries []inbox.Entry) error {
+		archived <- entries
+
+		return nil
+	}
+
+	return newService(t, db, inbox.WithDeadLetterRetention(time.Hour), inbox.WithArchive(archive)), archived
+}
+
 // Reported in gears-rust 4731
 func TestDeadLetterRetention(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEachDialect(t, "old dead letters are archived with payload and last error, and their events stay recorded", withSmallPool(func(t *testing.T, db *testdb.DB) {
-		archived := make(chan []inbox.Entry, 10)
-		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour),
-			inbox.WithArchive(func(_ context.Context, entries []inbox.Entry) error {
-				archived <- entries
-
-				return nil
-			}))
+		s, archived := newArchivingService(t, db)
 
 		bury(t, s, "old")
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
@@ -76,13 +84,7 @@ func TestDeadLetterRetention(t *testing.T) {
 	}))
 
 	testdb.ForEachDialect(t, "with an archive, those that only a newer version can read are left to it", withSmallPool(func(t *testing.T, db *testdb.DB) {
-		archived := make(chan []inbox.Entry, 10)
-		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour),
-			inbox.WithArchive(func(_ context.Context, entries []inbox.Entry) error {
-				archived <- entries
-
-				return nil
-			}))
+		s, archived := newArchivingService(t, db)
 
 		bury(t, s, everyKind(6)...) // more than a batch has
 		s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET message = "+map[bool]string{true: "'\\x02'", false: "x'02'"}[db.Engine.Dialect == inbox.Postgres])

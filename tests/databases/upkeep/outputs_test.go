@@ -33,11 +33,7 @@ func TestEventsWhoseOutputsWait(t *testing.T) {
 			other := newService(t, s.DB, inbox.WithRetention(time.Hour))
 			defer fixture.StartUpkeep(t, other.Inbox)()
 
-			require.Eventually(t, "a pass", func() bool {
-				purged, _, _ := other.told()
-
-				return len(purged) > 0 && s.Count(t, "inbox") <= left
-			})
+			require.Eventually(t, "a pass", func() bool { return len(other.purged.All()) > 0 && s.Count(t, "inbox") <= left })
 		},
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -26,14 +27,11 @@ func TestPurge(t *testing.T) {
 		s.makeOld(t, 2*time.Hour)
 		s.process(t, "young")
 
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, int64(len(old)))
+		s.requirePurged(t, int64(len(old)))
 		s.requireRows(t, "inbox", 1)
 		s.requireRows(t, "inbox_outputs", 1)
 
-		purged, _, _ := s.told()
-		require.Equal(t, "rows that the hook was told of", purged, []int64{int64(len(old))})
+		require.Equal(t, "rows that the hook was told of", s.purged.All(), []int64{int64(len(old))})
 
 		s.process(t, old[1]) // a new event again
 		require.Equal(t, "effects of an event that was forgotten", s.Effects(t)[old[1]], 2)
@@ -46,9 +44,7 @@ func TestPurge(t *testing.T) {
 		s.Exec(t, fmt.Sprintf(insert, time.Now().Add(time.Minute).UnixMilli(), 0, 2500))
 		s.Exec(t, fmt.Sprintf(insert, time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(), 2, 1))
 
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, 1)
+		s.requirePurged(t, 1)
 	})
 
 	testdb.ForEachDialect(t, "events that are not processed stay, and those whose outputs are not published", withSmallPool(func(t *testing.T, db *testdb.DB) {
@@ -65,9 +61,7 @@ func TestPurge(t *testing.T) {
 
 		s.Exec(t, "INSERT INTO "+s.Table("inbox_payloads")+` ("key", queue, attempts, message) VALUES ($1, $2, 1, '')`, arg, arg)
 
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, 0)
+		s.requirePurged(t, 0)
 		s.requireRows(t, "inbox", 2)
 		s.requireRows(t, "inbox_outputs", 2)
 	}))
@@ -123,19 +117,13 @@ func TestPurge(t *testing.T) {
 		s := newService(t, db)
 		fill(t, s, 4100)
 
-		var (
-			all  sync.WaitGroup
-			rows [2]int64
-			errs [2]error
-		)
+		var rows [2]int64
 
-		for i := range rows {
-			all.Go(func() { rows[i], errs[i] = s.Inbox.Purge(t.Context(), time.Hour) })
-		}
+		require.OK(t, running.Concurrently(len(rows), func(i int) (err error) {
+			rows[i], err = s.Inbox.Purge(t.Context(), time.Hour)
 
-		all.Wait()
-		require.OK(t, errs[0])
-		require.OK(t, errs[1])
+			return err
+		}))
 
 		if rest := int64(s.Count(t, "inbox")); rows[0]+rows[1]+rest != 4100 {
 			t.Errorf("purges removed %v rows, and %d are left, which should be 4100 together", rows, rest)
@@ -169,21 +157,12 @@ func TestPurge(t *testing.T) {
 		s.process(t, "locked", "free")
 		s.makeOld(t, 2*time.Hour)
 
-		tx, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer tx.Rollback() //nolint:errcheck // done with
+		tx := db.Hold(t, "SELECT FROM "+s.Table("inbox")+" WHERE event_id = 'locked' FOR UPDATE")
 
-		_, err = tx.ExecContext(t.Context(), "SELECT FROM "+s.Table("inbox")+" WHERE event_id = 'locked' FOR UPDATE")
-		require.OK(t, err)
-
-		rows, err := s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged", rows, 1)
+		s.requirePurged(t, 1)
 		require.OK(t, tx.Rollback())
 
-		rows, err = s.Inbox.Purge(t.Context(), time.Hour)
-		require.OK(t, err)
-		require.Equal(t, "purged later", rows, 1)
+		s.requirePurged(t, 1)
 	})
 }
 

@@ -1,7 +1,6 @@
 package upkeep_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/oklog/ulid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -52,12 +52,7 @@ func TestRefuseOlderThan(t *testing.T) {
 		pubSub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 		old, young := idOf(time.Now().Add(-2*time.Hour)), idOf(time.Now())
 
-		sub, err := s.Inbox.Subscriber(billing, pubSub, inbox.WithOrderingKey(func(*message.Message) string { return "one" }))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-		messages, err := sub.Subscribe(context.Background(), "orders")
-		require.OK(t, err)
+		messages, _ := fixture.Subscribe(t, s.Inbox, pubSub, inbox.WithOrderingKey(func(*message.Message) string { return "one" }))
 
 		for range 2 {
 			require.OK(t, pubSub.Publish("orders", message.NewMessage(old, []byte("payload"))))
@@ -74,7 +69,7 @@ func TestRefuseOlderThan(t *testing.T) {
 		require.Equal(t, "payload", string(dead[0].Message.Payload), "payload")
 		require.ErrorNames(t, errorOf(dead[0]), "too old", "WithRefuseOlderThan")
 
-		_, _, died := s.told()
+		died := s.died.All()
 		require.Equal(t, "deaths that the hook was told of", len(died), 1)
 		require.ErrorIs(t, died[0], inbox.ErrTooOld)
 

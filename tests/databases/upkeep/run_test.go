@@ -40,9 +40,9 @@ func TestRun(t *testing.T) {
 		stop := fixture.StartUpkeep(t, s.Inbox)
 
 		require.Eventually(t, "the hook is told of stale events", func() bool {
-			_, stale, _ := s.told()
-
-			return len(stale) == 1 && stale[0].Event.ID == "stale" && stale[0].Message == nil
+			return slices.ContainsFunc(s.stale.All(), func(stale []inbox.Entry) bool {
+				return len(stale) == 1 && stale[0].Event.ID == "stale" && stale[0].Message == nil
+			})
 		})
 
 		neighbour := newService(t, testdb.Open(t, db.Engine), inbox.WithRetention(time.Hour))

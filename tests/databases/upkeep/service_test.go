@@ -3,7 +3,6 @@ package upkeep_test
 import (
 	"context"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -23,10 +23,10 @@ const billing = "billing"
 type service struct {
 	*fixture.Service
 
-	mu     sync.Mutex
-	purged []int64
-	stale  []inbox.Entry
-	died   []error
+	// What the hooks were called with.
+	purged running.List[int64]
+	stale  running.List[[]inbox.Entry]
+	died   running.List[error]
 }
 
 func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
@@ -36,36 +36,13 @@ func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
 	s.Service = fixture.New(t, db, append([]inbox.Option{
 		fixture.Consumer(billing),
 		inbox.WithHooks(inbox.Hooks{
-			Purged: func(_ context.Context, rows int64) {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-
-				s.purged = append(s.purged, rows)
-			},
-			Stale: func(_ context.Context, entries []inbox.Entry) {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-
-				s.stale = entries
-			},
-			Dead: func(_ context.Context, _ inbox.Event, err error) {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-
-				s.died = append(s.died, err)
-			},
+			Purged: func(_ context.Context, rows int64) { s.purged.Add(rows) },
+			Stale:  func(_ context.Context, entries []inbox.Entry) { s.stale.Add(entries) },
+			Dead:   func(_ context.Context, _ inbox.Event, err error) { s.died.Add(err) },
 		}),
 	}, opts...)...)
 
 	return s
-}
-
-// told returns what the hooks were called with.
-func (s *service) told() (purged []int64, stale []inbox.Entry, died []error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return s.purged, s.stale, s.died
 }
 
 // deliver passes a message to the middleware. The handler writes its effect, and returns one output.

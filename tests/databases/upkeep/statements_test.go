@@ -1,8 +1,6 @@
 package upkeep_test
 
 import (
-	"database/sql"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -76,14 +74,7 @@ func throughCounter(t *testing.T, db *testdb.DB) (*testdb.DB, *faultdriver.Conne
 		dsn += "&interpolateParams=true"
 	}
 
-	connector, err := faultdriver.Wrap(db.Engine.Driver, dsn)
-	require.OK(t, err)
-
-	counted := *db
-	counted.DB = sql.OpenDB(connector)
-	t.Cleanup(func() { require.OK(t, errors.Join(counted.Close(), connector.CloseIdle())) })
-
-	return &counted, connector
+	return faultdriver.Open(t, testdb.Reopen(t, db.Engine, dsn, db.Schema))
 }
 
 // countRounds returns the number of statements up to each marker, including BEGIN and COMMIT.

@@ -233,11 +233,7 @@ func TestASlowServerRepeatsNoHandler(t *testing.T) {
 		s := newService(t, clients["lib pq"], testdb.Open(t, testdb.PQ))
 		s.direct.Exec(t, "CREATE TABLE "+s.Table("lines")+" (id int PRIMARY KEY, text text)")
 
-		holder, err := s.direct.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-
-		_, err = holder.ExecContext(t.Context(), "INSERT INTO "+s.Table("lines")+" VALUES (0, '')")
-		require.OK(t, err)
+		holder := s.direct.Hold(t, "INSERT INTO "+s.Table("lines")+" VALUES (0, '')")
 		time.AfterFunc(75*second, func() { _ = holder.Rollback() })
 
 		s.start(t, func(ctx context.Context, _ string) error {
