@@ -8,37 +8,35 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 func TestNATSAnswersWithoutDelayOrConfirmationReachTheServer(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish("m")
 
 	config := natsConfig(r.addr)
 	config.NakDelay = wmnats.NewStaticDelay(0)
 	config.JetStream.AckAsync = true
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
-	require.OK(t, err)
-
-	messages := messagesOf(t, sub, r.topic)
+	_, messages := r.subscribeNATS(t, config, nats.WithPrefetch(256))
 	require.Await(t, "the first delivery", messages).Nack()
-	requireInOrder(t, messages, []string{"m"})
+	clients.RequireNext(t, messages, "m")
 	require.Eventually(t, "the server has the ack", func() bool { return r.consumer(t).NumAckPending == 0 })
 }
 
 func TestANATSDeliveryAfterAGapComesAgainInOrder(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.addBilling(t, natsgo.NewInbox(), time.Hour)
 
 	active := r.startInstance(t, nats.WithOrderingKey(keyOf))
 	r.publish("m-first")
-	requireInOrder(t, active.messages, []string{"m-first"})
+	clients.RequireNext(t, active.messages, "m-first")
 
 	// The server picks a member of the group at random, so publish until the other member gets a message.
 	other := r.listen(t, r.consumer(t).Config.DeliverSubject, "billing")
@@ -60,13 +58,13 @@ func TestANATSDeliveryAfterAGapComesAgainInOrder(t *testing.T) {
 	require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 1 })
 
 	r.publish("m-last")
-	requireInOrder(t, active.messages, []string{"m-missed", "m-last"})
+	clients.RequireNext(t, active.messages, "m-missed", "m-last")
 }
 
 func TestANATSRedeliveryOfARunningMessageIsNotAcked(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	subject := r.addBilling(t, natsgo.NewInbox(), time.Hour).Config.DeliverSubject
 	messages := r.startInstance(t).messages
 	copies := r.listen(t, subject, "")
@@ -80,8 +78,8 @@ func TestANATSRedeliveryOfARunningMessageIsNotAcked(t *testing.T) {
 	require.Eventually(t, "the server delivers it again", func() bool { return r.consumer(t).Delivered.Consumer > 1 })
 
 	r.publish("next")
-	requireInOrder(t, messages, []string{"next"}) // so the subscriber has seen the redelivery
+	clients.RequireNext(t, messages, "next") // so the subscriber has seen the redelivery
 
 	failing.Nack()
-	requireInOrder(t, messages, []string{"fails"})
+	clients.RequireNext(t, messages, "fails")
 }

@@ -5,9 +5,9 @@ package prefetch_test
 import (
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestAMessageQueueThatIsKilledAndStartedAgain(t *testing.T) {
@@ -17,10 +17,7 @@ func TestAMessageQueueThatIsKilledAndStartedAgain(t *testing.T) {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 
-			server, err := servers.New(broker, t.TempDir())
-			require.OK(t, err)
-			t.Cleanup(func() { require.OK(t, server.Kill()) })
-			require.OK(t, server.Start(t.Context()))
+			server := process.StartServer(t, broker)
 
 			r := newRoute(t, broker, server.Addr())
 			w := newWork(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -21,11 +23,7 @@ func TestNoMoreAreDispatchedThanPrefetched(t *testing.T) {
 		r.publish(ids("m", 30)...)
 
 		_, messages := r.subscribe(t, prefetchOf(10))
-		held := []*message.Message{}
-
-		for range 10 {
-			held = append(held, require.Await(t, "a message", messages))
-		}
+		held := clients.Take(t, messages, 10)
 
 		select {
 		case msg := <-messages:
@@ -54,20 +52,9 @@ func TestAMessageThatAlwaysFailsComesAgainAfterAPauseAndHoldsUpNoOther(t *testin
 		w.expect(ids("m", 1000)...)
 		r.publish(w.ids...)
 
-		mended := make(chan struct{})
+		var mended atomic.Bool
 		begin := time.Now()
-		r.start(w, prefetchOf(16), func(msg *message.Message) error {
-			if msg.UUID != failing {
-				return nil
-			}
-
-			select {
-			case <-mended:
-				return nil
-			default:
-				return errFails
-			}
-		})
+		r.start(w, prefetchOf(16), failUntil(&mended, failing))
 
 		w.awaitDone(failing)
 		require.Eventually(t, "it is tried again and again", func() bool { return w.runsOf(failing) > 5 })
@@ -76,7 +63,7 @@ func TestAMessageThatAlwaysFailsComesAgainAfterAPauseAndHoldsUpNoOther(t *testin
 			t.Errorf("it was tried %d times in %s", runs, time.Since(begin))
 		}
 
-		close(mended)
+		mended.Store(true)
 		w.awaitDone()
 		w.requireOnce()
 	})
@@ -139,8 +126,7 @@ func TestABatchHandlerOnFiveConnections(t *testing.T) {
 		}))
 		w.run(router, sub)
 
-		require.Eventually(t, "all effects", func() bool { return len(w.db.Effects(t)) == len(w.ids) })
-		w.db.RequireOnce(t, w.ids...)
+		w.db.AwaitEffects(t, w.ids...)
 	})
 }
 
@@ -151,11 +137,7 @@ func TestTheMessagesOfAKeyAreHandledOneAfterAnother(t *testing.T) {
 
 		w := newWorkInMemory(t)
 
-		for i := range each {
-			for k := range keys {
-				w.expect(fmt.Sprintf("k%d-%d", k, i))
-			}
-		}
+		w.expectKeys(keys, each)
 
 		r.publish(w.ids...)
 
@@ -205,14 +187,11 @@ func TestCloseLetsHandlersFinishAndReturnsTheRest(t *testing.T) {
 		sub, messages := r.subscribe(t, options{prefetch: 10, unhurried: true})
 		held := map[string]*message.Message{}
 
-		for range 4 {
-			msg := require.Await(t, "a message", messages)
+		for _, msg := range clients.Take(t, messages, 4) {
 			held[msg.UUID] = msg
 		}
 
-		closed := make(chan error, 1)
-
-		go func() { closed <- sub.Close() }()
+		closed := running.Go(sub.Close)
 
 		for id, msg := range held {
 			select {
@@ -257,9 +236,7 @@ func TestHandlersThatDoNotFinishAreGivenUpInTime(t *testing.T) {
 
 		sub, messages := r.subscribe(t, prefetchOf(10))
 		msg := require.Await(t, "a message", messages)
-		closed := make(chan error, 1)
-
-		go func() { closed <- sub.Close() }()
+		closed := running.Go(sub.Close)
 
 		require.OK(t, require.Await(t, "the end of Close, although the handler never finishes", closed))
 		require.Await(t, "the end of the context", msg.Context().Done())

@@ -13,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -23,17 +24,11 @@ func TestNATSWithTLSAndPermissions(t *testing.T) {
 	server := servers.NewNATS(t.TempDir())
 	certificate, key, secure := certificateFiles(t)
 	server.Config = fmt.Sprintf(securedNATS, certificate, key)
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
+	servers.StartPrivate(t, server)
 
 	host := strings.TrimPrefix(server.Addr(), "nats://")
 
-	admin, err := natsgo.Connect("tls://admin:all@"+host, natsgo.Secure(secure), natsgo.Timeout(time.Minute))
-	require.OK(t, err)
-	t.Cleanup(admin.Close)
-
-	js, err := admin.JetStream()
-	require.OK(t, err)
+	_, js := clients.NATS(t, "tls://admin:all@"+host, natsgo.Secure(secure))
 
 	for _, name := range []string{"orders", "secrets"} {
 		_, err := js.AddStream(&natsgo.StreamConfig{Name: name, Subjects: []string{name}})
@@ -49,11 +44,7 @@ func TestNATSWithTLSAndPermissions(t *testing.T) {
 
 	sub, err := nats.NewSubscriber(config, nil)
 	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(context.Background(), "orders")
-	require.OK(t, err)
-	require.Await(t, "a message", messages).Ack()
+	require.Await(t, "a message", messagesOf(t, sub, "orders")).Ack()
 
 	_, err = sub.Subscribe(context.Background(), "secrets")
 	require.ErrorNames(t, err, "nats:", "secrets", "Permissions Violation")
@@ -63,7 +54,6 @@ func TestNATSWithTLSAndPermissions(t *testing.T) {
 		o.User, o.Password = "admin", "all"
 	}))
 	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, preset.Close()) })
 	require.Await(t, "a message of the preset", messagesOf(t, preset, "secrets")).Ack()
 
 	config.URL = "tls://billing:wrong@" + host

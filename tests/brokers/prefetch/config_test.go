@@ -1,9 +1,7 @@
 package prefetch_test
 
 import (
-	"context"
 	"crypto/tls"
-	"net/url"
 	"testing"
 	"time"
 
@@ -23,34 +21,18 @@ func TestTheTLSOfTheConfigurationIsUsed(t *testing.T) {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 
-			r := newRoute(t, broker, address(t, broker))
-			g, secure := newTLSGate(t, r.hostPort(t))
+			r := sharedRoute(t, broker)
+			g, secure := newTLSGate(t, hostOf(r.addr))
 
 			sub, err := r.secureSubscriber(g, secure)
 			require.OK(t, err)
-			t.Cleanup(func() { require.OK(t, sub.Close()) })
 
-			messages, err := sub.Subscribe(context.Background(), r.topic)
-			require.OK(t, err)
+			messages := messagesOf(t, sub, r.topic)
 			r.publish("secret")
 			require.Await(t, "a message", messages).Ack()
 			require.Equal(t, "comes through the gate", g.passed(), true)
 		})
 	}
-}
-
-// hostPort returns the address as host:port.
-func (r *route) hostPort(t testing.TB) string {
-	t.Helper()
-
-	if r.broker == "kafka" {
-		return r.addr
-	}
-
-	u, err := url.Parse(r.addr)
-	require.OK(t, err)
-
-	return u.Host
 }
 
 // secureSubscriber returns a subscriber that connects to the gate with TLS.
@@ -78,16 +60,14 @@ func TestNackResendSleepKeepsItsMeaning(t *testing.T) {
 
 	const pause = 700 * time.Millisecond
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, "m")
 
 	config := tp.config()
 	config.NackResendSleep = pause
 	sub := tp.subscriber(config)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
 
-	messages, err := sub.Subscribe(context.Background(), tp.name)
-	require.OK(t, err)
+	messages := messagesOf(t, sub, tp.name)
 
 	msg := require.Await(t, "a message", messages)
 	begin := time.Now()

@@ -7,6 +7,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -21,7 +22,7 @@ func TestNATSPresetDeclaresFileStorageWithoutLimits(t *testing.T) {
 	p := directPreset(t, "nats")
 	require.OK(t, p.subscriber(t, "billing").SubscribeInitialize(p.topic))
 
-	js := (&route{addr: p.url}).jetStream(t)
+	_, js := clients.NATS(t, p.URL)
 	name, err := js.StreamNameBySubject(p.topic)
 	require.OK(t, err)
 
@@ -52,7 +53,7 @@ func TestRabbitMQPresetsKeepPersistentMessagesInAQuorumQueueWithoutLimits(t *tes
 	p.declareQueue(t, "billing", amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": math.MaxInt32})
 
 	channel := p.declareQueue(t, "classic", nil) // unlike a quorum queue, it loses transient messages in a restart
-	require.OK(t, p.publisher(t).Publish(p.topic, keyedMessages("m")...))
+	require.OK(t, p.Publisher(t).Publish(p.topic, keyedMessages("m")...))
 
 	stored, found, err := channel.Get(p.topic+"_classic-"+p.topic, true)
 	require.OK(t, err)

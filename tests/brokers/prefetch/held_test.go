@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -66,7 +67,7 @@ func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
 
 		const partitions, keys, rounds = 3, 6, 6 // each key stays in one partition
 
-		tp, w := newTopic(t, address(t, "kafka"), partitions, nil), newWork(t)
+		tp, w := sharedTopic(t, partitions, nil), newWork(t)
 		w.ordered(keys, 10*rounds)
 
 		join := func() (leave func()) {
@@ -93,16 +94,14 @@ func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
 	t.Run("that is the record key behind Watermill's Kafka subscriber", func(t *testing.T) {
 		t.Parallel()
 
-		tp, w := newTopic(t, address(t, "kafka"), 1, nil), newWork(t)
+		tp, w := sharedTopic(t, 1, nil), newWork(t)
 		w.ordered(2, 50)
 
 		byKey := wmkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) { return keyOf(msg), nil })
 		pub, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: tp.brokers, Marshaler: byKey}, nil)
 		require.OK(t, err)
 
-		for _, id := range w.ids {
-			require.OK(t, pub.Publish(tp.name, message.NewMessage(id, nil)))
-		}
+		clients.Publish(t, pub, tp.name, w.ids...)
 
 		require.OK(t, pub.Close())
 

@@ -25,7 +25,7 @@ func (tp *topic) cooperative() wmkafka.SubscriberConfig {
 func TestACooperativePartitionMovesAndComesBack(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 2, nil)
+	tp := sharedTopic(t, 2, nil)
 	w := newWork(t)
 	publish := func(prefix string, n int) {
 		w.expect(ids(prefix, n)...)
@@ -58,7 +58,7 @@ func TestACooperativePartitionMovesAndComesBack(t *testing.T) {
 func TestACooperativePartitionIsReleasedWhileItsWindowIsFull(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 2, nil)
+	tp := sharedTopic(t, 2, nil)
 	tp.spread(2, ids("m", 1000)...)
 
 	config := tp.cooperative()

@@ -9,8 +9,8 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
-	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -49,14 +49,14 @@ func TestRunningHandlersKeepTheirContextsInARebalance(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			tp := newTopic(t, address(t, "kafka"), 2, nil)
+			tp := sharedTopic(t, 2, nil)
 			tp.spread(2, "a", "b")
 
 			first, logger := tp.loggedSubscriber(withLongGrace(configure(tp)))
 			messages := messagesOf(t, first, tp.name)
-			running := message.Messages{require.Await(t, "a message", messages), require.Await(t, "a message", messages)}
+			held := clients.Take(t, messages, 2)
 
-			for _, msg := range running {
+			for _, msg := range held {
 				defer msg.Ack() // or Close would wait for it after a failure
 			}
 
@@ -64,7 +64,7 @@ func TestRunningHandlersKeepTheirContextsInARebalance(t *testing.T) {
 			require.Eventually(t, "a partition is revoked", func() bool { return countLogged(logger, "Releasing a partition") > 0 })
 			require.Eventually(t, "the group waits", func() bool { return len(tp.describeGroup().Members) == 2 })
 
-			for _, msg := range running {
+			for _, msg := range held {
 				if err := context.Cause(msg.Context()); err != nil {
 					t.Errorf("the context of %s has ended: %v", msg.UUID, err)
 				}
@@ -76,17 +76,7 @@ func TestRunningHandlersKeepTheirContextsInARebalance(t *testing.T) {
 			tp.spread(2, "next", "next")
 
 			for range 2 {
-				var msg *message.Message
-
-				require.Eventually(t, "a message after the rebalance", func() bool {
-					select {
-					case msg = <-messages:
-					case msg = <-others:
-					default:
-					}
-
-					return msg != nil
-				})
+				msg := fromEither(t, messages, others)
 				msg.Ack()
 				require.Equal(t, "the message after the rebalance", msg.UUID, "next")
 			}
@@ -99,7 +89,7 @@ func TestRunningHandlersKeepTheirContextsInARebalance(t *testing.T) {
 func TestHandlersOfAMemberThatTheGroupHasRemovedGetNoGrace(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, "m")
 
 	msg := require.Await(t, "a message", messagesOf(t, tp.subscriber(withLongGrace(tp.config())), tp.name))
@@ -122,7 +112,7 @@ func TestAKafkaOutageLogsAFewErrors(t *testing.T) {
 
 	const partitions = 12
 
-	tp := newTopic(t, address(t, "kafka"), partitions, nil)
+	tp := sharedTopic(t, partitions, nil)
 	g := newGate(t, tp.brokers[0])
 	config := tp.config()
 	client := config.OverwriteSaramaConfig
@@ -167,7 +157,7 @@ func countLogged(logger *watermill.CaptureLoggerAdapter, msg string) (n int) {
 func TestARebalanceThatInterruptsAnotherIsNoError(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, "m")
 	require.Eventually(t, "the group is known", func() bool { return tp.client.RefreshCoordinator(tp.group) == nil })
 
@@ -201,7 +191,7 @@ func TestARebalanceThatInterruptsAnotherIsNoError(t *testing.T) {
 	_, err = coordinator.LeaveGroup(&sarama.LeaveGroupRequest{GroupId: tp.group, MemberId: leader.MemberId})
 	require.OK(t, err)
 
-	requireInOrder(t, messages, []string{"m"})
+	clients.RequireNext(t, messages, "m")
 	require.OK(t, sub.Close())
 	require.Equal(t, "errors", loggedErrors(logger), nil)
 }

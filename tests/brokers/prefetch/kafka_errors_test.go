@@ -2,6 +2,7 @@ package prefetch_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -23,10 +25,17 @@ func subscribeError(tp *topic, name string) error {
 	return err
 }
 
+// hasCause reports whether a logged error has this text.
+func hasCause(logger *watermill.CaptureLoggerAdapter, text string) bool {
+	return slices.ContainsFunc(logger.Captured()[watermill.ErrorLogLevel], func(entry watermill.CapturedMessage) bool {
+		return entry.Err != nil && strings.Contains(entry.Err.Error(), text)
+	})
+}
+
 func TestAKafkaTopicOrGroupThatCannotBeUsedIsAnErrorOfSubscribe(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	deny := func(kind sarama.AclResourceType, name string) {
 		t.Helper()
 		require.OK(t, tp.admin.CreateACLs([]*sarama.ResourceAcls{{
@@ -44,7 +53,7 @@ func TestAKafkaTopicOrGroupThatCannotBeUsedIsAnErrorOfSubscribe(t *testing.T) {
 	require.Eventually(t, "the topic is refused", func() bool { return subscribeError(tp, topic) != nil })
 	require.ErrorNames(t, subscribeError(tp, topic), "kafka:", "topic", topic, "not authorized")
 
-	other := newTopic(t, address(t, "kafka"), 1, nil)
+	other := sharedTopic(t, 1, nil)
 	deny(sarama.AclResourceGroup, other.group)
 	require.Eventually(t, "the group is refused", func() bool { return subscribeError(other, other.name) != nil })
 	require.ErrorNames(t, subscribeError(other, other.name), "kafka:", "ConsumerGroup", other.group, "not authorized")
@@ -53,7 +62,7 @@ func TestAKafkaTopicOrGroupThatCannotBeUsedIsAnErrorOfSubscribe(t *testing.T) {
 func TestAGroupThatIsNotOfConsumersIsAnErrorOfSubscribe(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	require.Eventually(t, "the group is known", func() bool { return tp.client.RefreshCoordinator(tp.group) == nil })
 
 	coordinator, err := tp.client.Coordinator(tp.group)
@@ -77,21 +86,17 @@ func TestAGroupThatIsNotOfConsumersIsAnErrorOfSubscribe(t *testing.T) {
 func TestAGroupThatWasUsedWithManualAssignmentGoesOnFromItsOffsets(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, ids("r", 10)...)
 
-	require.Eventually(t, "offsets are committed by hand", func() bool { return tp.commit(0, 4) == sarama.ErrNoError })
+	require.Eventually(t, "offsets are committed by hand", func() bool { return tp.commit(0, 4, "") == sarama.ErrNoError })
 
 	_, messages := sole(t, tp)
-	held := []*message.Message{}
-
-	for range 6 {
-		held = append(held, require.Await(t, "a message", messages))
-	}
+	held := clients.Take(t, messages, 6)
 
 	require.Equal(t, "the first", held[0].UUID, "r-4")
 
-	if tp.commit(0, 10) == sarama.ErrNoError {
+	if tp.commit(0, 10, "") == sarama.ErrNoError {
 		t.Error("somebody who is no member moves the offsets of a group at work")
 	}
 
@@ -107,41 +112,28 @@ func TestAGroupThatWasUsedWithManualAssignmentGoesOnFromItsOffsets(t *testing.T)
 func TestAGroupWhoseMembersShareNoStrategySaysWhichSettingItIs(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, "m")
 
 	config := tp.config()
 	config.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{sarama.NewBalanceStrategySticky()}
 	first := tp.subscriber(config)
-	t.Cleanup(func() { require.OK(t, first.Close()) })
 
-	messages, err := first.Subscribe(context.Background(), tp.name)
-	require.OK(t, err)
+	messages := messagesOf(t, first, tp.name)
 	require.Await(t, "a message", messages).Ack()
 
 	logger := watermill.NewCaptureLogger()
 	second, err := kafka.NewSubscriber(tp.config(), logger)
 	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, second.Close()) })
-
-	_, err = second.Subscribe(context.Background(), tp.name)
-	require.OK(t, err)
-	require.Eventually(t, "the log names the setting", func() bool {
-		for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-			if entry.Err != nil && strings.Contains(entry.Err.Error(), "GroupStrategies") {
-				return true
-			}
-		}
-
-		return false
-	})
+	messagesOf(t, second, tp.name)
+	require.Eventually(t, "the log names the setting", func() bool { return hasCause(logger, "GroupStrategies") })
 }
 
 // The group gives a member the partitions of the one that had its InstanceId before, even those of another topic.
 func TestMembersWithTheSameInstanceIdGetNoRecordsOfEachOther(t *testing.T) {
 	t.Parallel()
 
-	one, other := newTopic(t, address(t, "kafka"), 1, nil), newTopic(t, address(t, "kafka"), 2, nil)
+	one, other := sharedTopic(t, 1, nil), sharedTopic(t, 2, nil)
 	config := one.config()
 	config.OverwriteSaramaConfig.Version = sarama.V2_8_0_0
 	config.OverwriteSaramaConfig.Consumer.Group.InstanceId = "pod-1"
@@ -176,13 +168,7 @@ func TestMembersWithTheSameInstanceIdGetNoRecordsOfEachOther(t *testing.T) {
 		default:
 		}
 
-		for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-			if entry.Err != nil && strings.Contains(entry.Err.Error(), "InstanceId") {
-				return true
-			}
-		}
-
-		return false
+		return hasCause(logger, "InstanceId")
 	})
 	require.OK(t, second.Close())
 }

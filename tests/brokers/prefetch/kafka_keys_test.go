@@ -13,23 +13,17 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
-
-// prefixOf returns "ann" for the message "ann-1".
-func prefixOf(msg *message.Message) string {
-	prefix, _, _ := strings.Cut(msg.UUID, "-")
-
-	return prefix
-}
 
 func (tp *topic) publisher(opts ...kafka.ClientOption) *kafka.Publisher {
 	tp.Helper()
 
 	pub, err := kafka.NewDurablePublisher(tp.brokers[0], opts...)
-	require.OK(tp, err)
-	tp.Cleanup(func() { require.OK(tp, pub.Close()) })
+	running.CloseLater(tp, pub, err)
 
 	return pub
 }
@@ -64,17 +58,16 @@ func TestEveryPresetPublisherAcceptsAnOrderingKey(t *testing.T) {
 			t.Parallel()
 
 			p := directPreset(t, broker)
-			_, err := connect(p.url, nil)
+			_, err := connect(p.URL, nil)
 			require.ErrorNames(t, err, "WithOrderingKey", "nil")
 
-			p.newPublisher = func(url string) (message.Publisher, error) { return connect(url, prefixOf) }
-			pub, messages, sent := p.publisher(t), messagesOf(t, p.subscriber(t, "billing"), p.topic), ids("ann", 30)
+			pub, err := connect(p.URL, keyOf)
+			running.CloseLater(t, pub, err)
 
-			for _, id := range sent {
-				require.OK(t, pub.Publish(p.topic, message.NewMessage(id, nil)))
-			}
+			messages, sent := messagesOf(t, p.subscriber(t, "billing"), p.topic), ids("ann", 30)
+			clients.Publish(t, pub, p.topic, sent...)
 
-			requireInOrder(t, messages, sent)
+			clients.RequireNext(t, messages, sent...)
 		})
 	}
 }
@@ -82,11 +75,11 @@ func TestEveryPresetPublisherAcceptsAnOrderingKey(t *testing.T) {
 func TestTheOrderingKeyBecomesTheRecordKey(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 3, nil)
+	tp := sharedTopic(t, 3, nil)
 	explicit := message.NewMessage("ann-2", nil)
 	explicit.Metadata.Set(kafka.MetadataRecordKey, "shop")
 
-	pub := tp.publisher(kafka.WithOrderingKey(prefixOf))
+	pub := tp.publisher(kafka.WithOrderingKey(keyOf))
 	require.OK(t, pub.Publish(tp.name, message.NewMessage("ann-1", nil), explicit, message.NewMessage("-3", nil)))
 
 	_, messages := sole(t, tp)
@@ -108,13 +101,13 @@ func TestAKeyOnTwoPartitionsIsLoggedOnce(t *testing.T) {
 		opts      []kafka.SubscriberOption
 		recordKey func(prefix string) string
 	}{
-		"an ordering key": {[]kafka.SubscriberOption{kafka.WithOrderingKey(prefixOf)}, func(string) string { return "" }},
+		"an ordering key": {[]kafka.SubscriberOption{kafka.WithOrderingKey(keyOf)}, func(string) string { return "" }},
 		"a record key":    {nil, func(prefix string) string { return prefix }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			tp := newTopic(t, address(t, "kafka"), 2, nil)
+			tp := sharedTopic(t, 2, nil)
 			sub, logger := tp.loggedSubscriber(tp.config(), tc.opts...)
 			messages := messagesOf(t, sub, tp.name)
 			deliver := func(partition int32, prefixes ...string) {

@@ -8,14 +8,16 @@ import (
 	"github.com/IBM/sarama"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestACompactedTopicHasGapsAndTombstones(t *testing.T) {
 	t.Parallel()
 
 	compact, ms, ratio := "compact", "100", "0.01"
-	tp := newTopic(t, address(t, "kafka"), 1, map[string]string{
+	tp := sharedTopic(t, 1, map[string]string{
 		"cleanup.policy": compact, "segment.ms": ms, "min.cleanable.dirty.ratio": ratio,
 	})
 	w := newWork(t)
@@ -93,7 +95,7 @@ func (tp *topic) forgetAllBut(kept map[int64]string) {
 func TestTransactionalRecordsWithControlBatches(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	w := newWork(t)
 
 	config := sarama.NewConfig()
@@ -105,8 +107,7 @@ func TestTransactionalRecordsWithControlBatches(t *testing.T) {
 	config.Net.MaxOpenRequests = 1
 
 	producer, err := sarama.NewSyncProducer(tp.brokers, config)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, producer.Close()) })
+	running.CloseLater(t, producer, err)
 
 	transaction := func(commit bool, ids ...string) {
 		t.Helper()
@@ -172,12 +173,12 @@ func TestAGroupThatBeginsAtTheNewestRecordGoesOnFromThere(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			tp := newTopic(t, address(t, "kafka"), 1, nil)
+			tp := sharedTopic(t, 1, nil)
 			tp.publish(0, ids("before", 3)...)
 			require.OK(t, tp.admin.DeleteRecords(tp.name, map[int32]int64{0: 2}))
 
 			if offset >= 0 {
-				require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, offset) == sarama.ErrNoError })
+				require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, offset, "") == sarama.ErrNoError })
 			}
 
 			config := tp.config()
@@ -222,8 +223,8 @@ func (h hasty) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.Co
 func TestAGroupThatBeginsAtTheNewestRecordGetsNoneBeforeItsOffset(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
-	require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, 1000) == sarama.ErrNoError })
+	tp := sharedTopic(t, 1, nil)
+	require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, 1000, "") == sarama.ErrNoError })
 
 	config := tp.config()
 	config.OverwriteSaramaConfig.Consumer.Offsets.Initial = sarama.OffsetNewest
@@ -233,13 +234,13 @@ func TestAGroupThatBeginsAtTheNewestRecordGetsNoneBeforeItsOffset(t *testing.T) 
 
 	tp.awaitCommitted(map[int32]int64{0: 1})
 	tp.publish(0, "next")
-	requireInOrder(t, messages, []string{"next"})
+	clients.RequireNext(t, messages, "next")
 }
 
 func TestAnEmptyPartitionAndPartitionsThatAreAdded(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 3, nil)
+	tp := sharedTopic(t, 3, nil)
 	w := newWork(t)
 	stopWatching := tp.watch(w)
 
@@ -281,7 +282,7 @@ func TestAnEmptyPartitionAndPartitionsThatAreAdded(t *testing.T) {
 func TestWithoutAutoCommitAcksAreCommittedAtOnce(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	w := newWork(t)
 	w.expect(ids("r", 200)...)
 	tp.publish(0, w.ids...)
@@ -305,7 +306,7 @@ func TestWithoutAutoCommitAcksAreCommittedAtOnce(t *testing.T) {
 func TestATracerSeesEachRecordAndIsLeftNoneInHand(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 2, nil)
+	tp := sharedTopic(t, 2, nil)
 	w := newWork(t)
 	w.expect(ids("r", 300)...)
 	tp.spread(2, w.ids...)
@@ -322,9 +323,9 @@ func TestATracerSeesEachRecordAndIsLeftNoneInHand(t *testing.T) {
 func TestAnOffsetBeyondTheEndIsReplacedByWhatIsDone(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, ids("r", 3)...)
-	require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, 1000) == sarama.ErrNoError })
+	require.Eventually(t, "an offset is committed by hand", func() bool { return tp.commit(0, 1000, "") == sarama.ErrNoError })
 
 	_, messages := sole(t, tp)
 
@@ -338,7 +339,7 @@ func TestAnOffsetBeyondTheEndIsReplacedByWhatIsDone(t *testing.T) {
 func TestPartitionOffsetReturnsTheEndOfEachPartition(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 3, nil)
+	tp := sharedTopic(t, 3, nil)
 	tp.publish(0, "a", "b", "c")
 	tp.publish(2, "d")
 

@@ -9,23 +9,13 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
-
-// ownKafka starts a broker for one test, which may stop it.
-func ownKafka(t *testing.T, server *servers.Kafka) *servers.Kafka {
-	t.Helper()
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-	require.OK(t, server.Start(t.Context()))
-
-	return server
-}
 
 func busy(*message.Message) error {
 	time.Sleep(5 * time.Millisecond)
@@ -37,7 +27,7 @@ func busy(*message.Message) error {
 func TestABrokerThatIsKilledAndStartedAgain(t *testing.T) {
 	t.Parallel()
 
-	server := ownKafka(t, servers.NewKafka(t.TempDir()))
+	server := servers.StartPrivate(t, servers.NewKafka(t.TempDir()))
 	tp := newTopic(t, server.Addr(), 3, nil)
 	w := newWork(t)
 	stopWatching := tp.watch(w)
@@ -64,7 +54,7 @@ func TestABrokerThatIsKilledAndStartedAgain(t *testing.T) {
 func TestCloseDoesNotWaitForABrokerThatDoesNotAnswer(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	g := newGate(t, tp.brokers[0])
 	way := newWay(g)
 	config := tp.config()
@@ -72,20 +62,14 @@ func TestCloseDoesNotWaitForABrokerThatDoesNotAnswer(t *testing.T) {
 	config.OverwriteSaramaConfig.Net.Proxy.Dialer = way
 	config.OverwriteSaramaConfig.Metadata.Retry.Max = 0 // or the last attempt outlives the test
 
-	logger := watermill.NewCaptureLogger()
-	sub, err := kafka.NewSubscriber(config, logger, kafka.WithPrefetch(256))
-	require.OK(t, err)
-
-	_, err = sub.Subscribe(context.Background(), tp.name)
-	require.OK(t, err)
+	sub, logger := tp.loggedSubscriber(config)
+	clients.Subscribe(t, sub, tp.name)
 	g.set(true)
 	require.Eventually(t, "the subscriber reconnects", func() bool { return countLogged(logger, "Cannot reconnect") > 0 })
 	way.vanished.Store(true)
 	require.Await(t, "an attempt to connect", way.attempts)
 
-	closed := make(chan error, 1)
-
-	go func() { closed <- sub.Close() }()
+	closed := running.Go(sub.Close)
 	defer close(way.over)
 
 	require.OK(t, require.Await(t, "the end of Close", closed))
@@ -94,13 +78,13 @@ func TestCloseDoesNotWaitForABrokerThatDoesNotAnswer(t *testing.T) {
 func TestAPartitionWithoutALeaderStopsNoOther(t *testing.T) {
 	t.Parallel()
 
-	first := ownKafka(t, servers.NewKafka(t.TempDir()))
+	first := servers.StartPrivate(t, servers.NewKafka(t.TempDir()))
 	tp := newTopic(t, first.Addr(), 1, nil)
 	require.Eventually(t, "the first broker is the group's coordinator", func() bool {
 		return tp.client.RefreshCoordinator(tp.group) == nil
 	})
 
-	second := ownKafka(t, first.Join(t.TempDir()))
+	second := servers.StartPrivate(t, first.Join(t.TempDir()))
 	require.Eventually(t, "the second broker has a partition", func() bool {
 		return tp.admin.CreatePartitions(tp.name, 2, [][]int32{{2}}, false) == nil
 	})
@@ -119,20 +103,20 @@ func TestAPartitionWithoutALeaderStopsNoOther(t *testing.T) {
 
 	tp.awaitCommitted(map[int32]int64{0: 0})
 	tp.publish(0, "meanwhile")
-	requireInOrder(t, messages, []string{"meanwhile"})
+	clients.RequireNext(t, messages, "meanwhile")
 
 	require.OK(t, second.Start(t.Context()))
 	tp.awaitCommitted(map[int32]int64{0: 1, 1: 0})
 	require.OK(t, tp.client.RefreshMetadata(tp.name)) // for the producer
 	tp.publish(1, "again")
-	requireInOrder(t, messages, []string{"again"})
+	clients.RequireNext(t, messages, "again")
 }
 
 func TestAGroupCoordinatorThatMoves(t *testing.T) {
 	t.Parallel()
 
-	first := ownKafka(t, servers.NewKafka(t.TempDir()))
-	second := ownKafka(t, first.Join(t.TempDir()))
+	first := servers.StartPrivate(t, servers.NewKafka(t.TempDir()))
+	second := servers.StartPrivate(t, first.Join(t.TempDir()))
 	tp := newTopic(t, first.Addr(), 3, nil)
 	w := newWork(t)
 	stopWatching := tp.watch(w)

@@ -12,7 +12,7 @@ import (
 func TestATopicThatIsRecreatedUnderItsConsumerIsReadFromTheStart(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	config := tp.config()
 	config.OverwriteSaramaConfig.Metadata.AllowAutoTopicCreation = false
 	config.OverwriteSaramaConfig.Consumer.Retry.Backoff = 2 * time.Second // the new topic grows beyond the old offset meanwhile

@@ -45,8 +45,8 @@ func TestOnlyARecordThatKafkaRefusesAloneIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			tp := newTopic(t, address(t, "kafka"), 1, tc.topic)
-			pub := tp.publisher(kafka.WithOrderingKey(prefixOf), kafka.WithClientConfig(func(c *sarama.Config) {
+			tp := sharedTopic(t, 1, tc.topic)
+			pub := tp.publisher(kafka.WithOrderingKey(keyOf), kafka.WithClientConfig(func(c *sarama.Config) {
 				c.Producer.Flush.Frequency = 100 * time.Millisecond // so that concurrent records share a batch
 
 				if tc.idempotent {
@@ -84,7 +84,7 @@ func TestOnlyARecordThatKafkaRefusesAloneIsRefused(t *testing.T) {
 
 			for range keys * perKey {
 				msg := require.Await(t, "a message", messages)
-				received[prefixOf(msg)] = append(received[prefixOf(msg)], msg.UUID)
+				received[keyOf(msg)] = append(received[keyOf(msg)], msg.UUID)
 				msg.Ack()
 			}
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -13,7 +14,7 @@ import (
 func TestANewKafkaGroupCommitsTheNewestOffsetWithoutWaitingForAutoCommit(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, "history")
 
 	config := tp.config()
@@ -28,19 +29,19 @@ func TestAnOffsetThatWasCommittedForADeletedTopicIsRewound(t *testing.T) {
 	t.Parallel()
 
 	all := ids("m", 2)
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, all...)
 
 	config := tp.config()
 	config.OverwriteSaramaConfig.Consumer.Offsets.AutoCommit.Enable = false // so that the rewind needs its own commit
 
 	first := tp.subscriber(config)
-	requireInOrder(t, messagesOf(t, first, tp.name), all)
+	clients.RequireNext(t, messagesOf(t, first, tp.name), all...)
 	tp.awaitCommitted(tp.ends())
 	require.OK(t, first.Close())
 
 	tp.changeCommittedTopicID()
-	requireInOrder(t, messagesOf(t, tp.subscriber(config), tp.name), all)
+	clients.RequireNext(t, messagesOf(t, tp.subscriber(config), tp.name), all...)
 }
 
 // changeCommittedTopicID makes the offset of partition 0 look as if it belonged to an earlier topic of the same name.
@@ -51,15 +52,6 @@ func (tp *topic) changeCommittedTopicID() {
 	require.OK(tp, err)
 
 	committed := offsets.GetBlock(tp.name, 0)
-	request := &sarama.OffsetCommitRequest{
-		Version: 2, ConsumerGroup: tp.group, ConsumerGroupGeneration: sarama.GroupGenerationUndefined, RetentionTime: -1,
-	}
-	request.AddBlock(tp.name, 0, committed.Offset, 0, committed.Metadata+"-earlier") // the metadata ends with the id
-
-	coordinator, err := tp.client.Coordinator(tp.group)
-	require.OK(tp, err)
-
-	answer, err := coordinator.CommitOffset(request)
-	require.OK(tp, err)
-	require.Equal(tp, "the commit's result", answer.Errors[tp.name][0], sarama.ErrNoError)
+	result := tp.commit(0, committed.Offset, committed.Metadata+"-earlier") // the metadata ends with the id
+	require.Equal(tp, "the commit's result", result, sarama.ErrNoError)
 }

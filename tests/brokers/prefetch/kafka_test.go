@@ -1,10 +1,8 @@
 package prefetch_test
 
 import (
-	"fmt"
 	"maps"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,7 +11,9 @@ import (
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // topic is a Kafka topic with one group. It knows which records it has.
@@ -30,7 +30,11 @@ type topic struct {
 	checked map[int32]int64            // up to this offset, all records of a partition are done
 }
 
-var topics atomic.Int64
+func sharedTopic(t testing.TB, partitions int32, entries map[string]string) *topic {
+	t.Helper()
+
+	return newTopic(t, servers.Addr(t, "kafka"), partitions, entries)
+}
 
 func newTopic(t testing.TB, broker string, partitions int32, entries map[string]string) *topic {
 	t.Helper()
@@ -56,7 +60,7 @@ func newTopic(t testing.TB, broker string, partitions int32, entries map[string]
 		require.OK(t, admin.Close()) // the client with it
 	})
 
-	name := fmt.Sprintf("orders-%d-%d", time.Now().UnixNano(), topics.Add(1))
+	name := clients.NewName()
 	tp := &topic{
 		TB: t, name: name, group: "billing-" + name, brokers: []string{broker},
 		client: client, admin: admin, producer: producer, records: map[int32]map[int64]string{}, checked: map[int32]int64{},
@@ -162,7 +166,7 @@ func (tp *topic) committed() (map[int32]int64, error) {
 }
 
 // commit sets the group's offset of a partition, as somebody who is no member.
-func (tp *topic) commit(partition int32, offset int64) sarama.KError {
+func (tp *topic) commit(partition int32, offset int64, metadata string) sarama.KError {
 	tp.Helper()
 
 	coordinator, err := tp.client.Coordinator(tp.group)
@@ -173,7 +177,7 @@ func (tp *topic) commit(partition int32, offset int64) sarama.KError {
 	request := &sarama.OffsetCommitRequest{
 		Version: 2, ConsumerGroup: tp.group, ConsumerGroupGeneration: sarama.GroupGenerationUndefined, RetentionTime: -1,
 	}
-	request.AddBlock(tp.name, partition, offset, 0, "")
+	request.AddBlock(tp.name, partition, offset, 0, metadata)
 
 	answer, err := coordinator.CommitOffset(request)
 	require.OK(tp, err)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,26 +23,15 @@ func TestARecordThatAlwaysFailsHoldsUpNoneOfTenThousand(t *testing.T) {
 
 	const failing = "r-100"
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	w := newWorkInMemory(t)
 	w.expect(ids("r", 10_000)...)
 	tp.publish(0, w.ids...)
 	stopWatching := tp.watch(w)
 
-	mended := make(chan struct{})
+	var mended atomic.Bool
 	begin := time.Now()
-	w.start(tp.subscriber(tp.config()), tp.name, func(msg *message.Message) error {
-		if msg.UUID != failing {
-			return nil
-		}
-
-		select {
-		case <-mended:
-			return nil
-		default:
-			return errFails
-		}
-	})
+	w.start(tp.subscriber(tp.config()), tp.name, failUntil(&mended, failing))
 
 	w.awaitDone(failing)
 	require.Eventually(t, "it is tried again and again", func() bool { return w.runsOf(failing) > 3 })
@@ -51,7 +41,7 @@ func TestARecordThatAlwaysFailsHoldsUpNoneOfTenThousand(t *testing.T) {
 	}
 
 	tp.awaitCommitted(map[int32]int64{0: 100})
-	close(mended)
+	mended.Store(true)
 	w.awaitDone()
 	tp.awaitCommitted(tp.ends())
 	stopWatching()
@@ -61,7 +51,7 @@ func TestARecordThatAlwaysFailsHoldsUpNoneOfTenThousand(t *testing.T) {
 func TestAFullWindowPausesItsPartitionAndNoOther(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 2, nil)
+	tp := sharedTopic(t, 2, nil)
 	w := newWorkInMemory(t)
 	slow, quick := ids("slow", 500), ids("quick", 2000)
 	w.expect(append(slow, quick...)...)
@@ -114,7 +104,7 @@ func TestTheWindowIsBoundedInDistance(t *testing.T) {
 
 	const distance = 1 << 14
 
-	tp := newTopic(t, address(t, "kafka"), 2, nil)
+	tp := sharedTopic(t, 2, nil)
 	tp.publish(0, ids("r", distance+2000)...)
 
 	_, messages := sole(t, tp)
@@ -148,7 +138,7 @@ func TestTheRecordsOfAKeyAreHandledOneAfterAnother(t *testing.T) {
 
 	const keys, each = 10, 100
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	w := newWorkInMemory(t)
 	next := map[string]int{}
 
@@ -213,7 +203,7 @@ func TestTheRecordsOfAKeyAreHandledOneAfterAnother(t *testing.T) {
 func TestOneAtATimeIsThePartitionsOrder(t *testing.T) {
 	t.Parallel()
 
-	tp := newTopic(t, address(t, "kafka"), 1, nil)
+	tp := sharedTopic(t, 1, nil)
 	tp.publish(0, ids("r", 200)...)
 
 	_, messages := sole(t, tp, kafka.WithPrefetch(1))

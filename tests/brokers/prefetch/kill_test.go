@@ -56,10 +56,7 @@ func runChild(c child) error {
 		return err
 	}
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	if err != nil {
-		return err
-	}
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	var written, committed atomic.Int64
 

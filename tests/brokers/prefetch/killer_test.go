@@ -2,9 +2,7 @@ package prefetch_test
 
 import (
 	"context"
-	"encoding/json"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,7 +21,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -40,10 +37,9 @@ type victim struct {
 	process.Database
 
 	Subscriber, Addr, Topic string
-	Insert                  string
 }
 
-func (v victim) subscriber() (initializingSubscriber, error) {
+func (v victim) subscriber() (message.Subscriber, error) {
 	if v.Subscriber == "nats" {
 		return nats.NewSubscriber(natsConfig(v.Addr, natsgo.AckWait(3*time.Second), natsgo.MaxDeliver(victimDeliveryLimit+1)), nil, nats.WithPrefetch(256))
 	}
@@ -84,10 +80,7 @@ func runVictim(v victim) error {
 		return err
 	}
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	if err != nil {
-		return err
-	}
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	router.AddMiddleware(ib.Middleware)
 	router.AddConsumerHandler("billing", v.Topic, sub, func(msg *message.Message) error {
@@ -95,47 +88,10 @@ func runVictim(v victim) error {
 			return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		}
 
-		tx, _ := inbox.TxFromContext(msg.Context())
-		_, err := tx.ExecContext(msg.Context(), v.Insert, msg.UUID)
-
-		return err
+		return db.WriteEffectInTx(msg.Context(), msg.UUID)
 	})
 
 	return router.Run(context.Background())
-}
-
-// supervise restarts the victim whenever it is killed, until the test ends.
-func (v victim) supervise(t *testing.T) {
-	t.Helper()
-
-	encoded, err := json.Marshal(v)
-	require.OK(t, err)
-
-	stopped := make(chan struct{})
-	t.Cleanup(func() { <-stopped })
-
-	go func() {
-		defer close(stopped)
-
-		for starts := 1; t.Context().Err() == nil; starts++ {
-			t.Logf("start %d", starts)
-
-			cmd := exec.CommandContext(t.Context(), os.Args[0])
-			cmd.Env = append(os.Environ(), victimVariable+"="+string(encoded))
-			cmd.Stderr = os.Stderr
-
-			err := servers.StartTied(cmd, syscall.SIGKILL)
-			if err == nil {
-				err = cmd.Wait()
-			}
-
-			if t.Context().Err() == nil && (cmd.ProcessState == nil || cmd.ProcessState.Exited()) {
-				t.Errorf("the victim was not killed: %v", err)
-
-				return
-			}
-		}
-	}()
 }
 
 func TestAMessageThatKillsTheProcessCostsNoOtherItsDeliveries(t *testing.T) {
@@ -146,20 +102,27 @@ func TestAMessageThatKillsTheProcessCostsNoOtherItsDeliveries(t *testing.T) {
 			t.Parallel()
 
 			broker, _, _ := strings.Cut(subscriber, " ")
-			r, w := newRoute(t, broker, address(t, broker)), newWork(t)
+			r, w := sharedRoute(t, broker), newWork(t)
 			r.topic += "-limited"
-			v := victim{process.DatabaseOf(w.db), subscriber, r.addr, r.topic, w.insert}
+			v := victim{process.DatabaseOf(w.db), subscriber, r.addr, r.topic}
 
 			sub, err := v.subscriber()
 			require.OK(t, err)
-			require.OK(t, sub.SubscribeInitialize(r.topic))
+			require.OK(t, sub.(message.SubscribeInitializer).SubscribeInitialize(r.topic))
 			require.OK(t, sub.Close())
 
 			w.expect(ids("m", 300)...)
 			r.publish(slices.Insert(slices.Clone(w.ids), 1, killerID)...)
-			v.supervise(t)
+			service := process.Start(t, victimVariable, v)
 
 			require.EventuallyWithin(t, 3*time.Minute, "every message has an effect or is a dead letter", func() bool {
+				select {
+				case <-service.Ended():
+					require.Equal(t, "how the victim ended", service.Wait(), process.Killed)
+					service = process.Start(t, victimVariable, v)
+				default:
+				}
+
 				return len(w.db.Effects(t))+len(testdb.Dead(t, w.inbox)) == len(w.ids)+1
 			})
 			w.requireOnce()

@@ -3,16 +3,16 @@
 package prefetch_test
 
 import (
-	"context"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestMain(m *testing.M) {
@@ -22,35 +22,24 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
-func address(t testing.TB, server string) string {
-	t.Helper()
-
-	addr, err := servers.FromEnv(server)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return addr
-}
-
 // messagesOf subscribes, and closes the subscriber when the test ends.
 func messagesOf(t testing.TB, sub message.Subscriber, topic string) <-chan *message.Message {
 	t.Helper()
 	t.Cleanup(func() { require.OK(t, sub.Close()) })
 
-	messages, err := sub.Subscribe(context.Background(), topic)
-	require.OK(t, err)
-
-	return messages
+	return clients.Subscribe(t, sub, topic)
 }
 
-// requireInOrder acks these messages, and fails the test if another one comes.
-func requireInOrder(t testing.TB, messages <-chan *message.Message, ids []string) {
+// fromEither returns the next message of two members.
+func fromEither(t testing.TB, first, second <-chan *message.Message) (msg *message.Message) {
 	t.Helper()
 
-	for _, id := range ids {
-		msg := require.Await(t, "a message", messages)
-		require.Equal(t, "what comes next", msg.UUID, id)
-		msg.Ack()
+	select {
+	case msg = <-first:
+	case msg = <-second:
+	case <-time.After(require.Patience):
+		t.Fatal("no member gets a message")
 	}
+
+	return msg
 }

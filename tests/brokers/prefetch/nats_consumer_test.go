@@ -13,18 +13,15 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func (r *route) jetStream(t testing.TB) natsgo.JetStreamContext {
 	t.Helper()
 
-	conn, err := natsgo.Connect(r.addr, patient...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
-
-	js, err := conn.JetStream()
-	require.OK(t, err)
+	_, js := clients.NATS(t, r.addr, patient...)
 
 	return js
 }
@@ -55,10 +52,9 @@ func TestANATSConsumerThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			r := newRoute(t, "nats", address(t, "nats"))
+			r := sharedRoute(t, "nats")
 			sub, err := nats.NewSubscriber(natsConfig(r.addr, test.subscribe), nil, nats.WithPrefetch(test.prefetch))
-			require.OK(t, err)
-			t.Cleanup(func() { require.OK(t, sub.Close()) })
+			running.CloseLater(t, sub, err)
 
 			_, err = sub.Subscribe(context.Background(), r.topic)
 			require.ErrorNames(t, err, append(test.words, "nats:")...)
@@ -69,13 +65,12 @@ func TestANATSConsumerThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) {
 func TestASubscribeThatFailsLeavesNoConsumerInTheWayOfTheNextOne(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	subscribe := func(opts ...natsgo.SubOpt) error {
 		t.Helper()
 
 		sub, err := nats.NewSubscriber(natsConfig(r.addr, opts...), nil, nats.WithPrefetch(1001))
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, sub.Close()) })
+		running.CloseLater(t, sub, err)
 
 		_, err = sub.Subscribe(context.Background(), r.topic)
 
@@ -89,20 +84,12 @@ func TestASubscribeThatFailsLeavesNoConsumerInTheWayOfTheNextOne(t *testing.T) {
 func TestAsManyAsMaxAckPendingAreInFlight(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish(ids("m", 30)...)
 
-	sub, err := nats.NewSubscriber(natsConfig(r.addr, natsgo.MaxAckPending(10)), nil, nats.WithPrefetch(10))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	_, messages := r.subscribeNATS(t, natsConfig(r.addr, natsgo.MaxAckPending(10)), nats.WithPrefetch(10))
 
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
-
-	held := []*message.Message{}
-	for range 10 {
-		held = append(held, require.Await(t, "a message", messages))
-	}
+	held := clients.Take(t, messages, 10)
 
 	for i := range 30 {
 		held[i].Ack()
@@ -120,17 +107,13 @@ func TestMessagesThatHaveNoRoomAreReturnedOnceAtTheEnd(t *testing.T) {
 
 	const published = 100
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish(ids("m", published)...)
 
 	config := natsConfig(r.addr)
 	config.CloseTimeout = time.Second
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
-	require.OK(t, err)
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	sub, messages := r.subscribeNATS(t, config, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
 	require.Await(t, "a message", messages)
 	require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumPending == 0 })
 	require.OK(t, sub.Close())
@@ -154,17 +137,12 @@ func (l late) Unmarshal(msg *natsgo.Msg) (*message.Message, error) {
 func TestMessagesOfAKeyComeInTheirOrderHoweverLargeTheyAre(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	config := natsConfig(r.addr, natsgo.AckWait(time.Hour))
 	waits := late{&wmnats.NATSMarshaler{}, make(chan struct{})}
 	config.Unmarshaler = waits
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeNATS(t, config, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
 
 	js, all := r.jetStream(t), ids("m", 80)
 
@@ -177,13 +155,13 @@ func TestMessagesOfAKeyComeInTheirOrderHoweverLargeTheyAre(t *testing.T) {
 
 	require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumAckPending == len(all) })
 	close(waits.sent)
-	requireInOrder(t, messages, all)
+	clients.RequireNext(t, messages, all...)
 }
 
 func TestMessagesOfAKeyThatAServiceGivesBackComeInTheirOrder(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	all := ids("m", 900)
 	r.publish(all...)
 
@@ -193,7 +171,7 @@ func TestMessagesOfAKeyThatAServiceGivesBackComeInTheirOrder(t *testing.T) {
 	require.OK(t, sub.Close())
 
 	_, messages = r.subscribe(t, options{prefetch: 8, ordered: true})
-	requireInOrder(t, messages, all)
+	clients.RequireNext(t, messages, all...)
 }
 
 // The client drops what it has received when its subscription ends, and the server gives it out again only after AckWait.
@@ -206,7 +184,7 @@ func TestWhatWasOnItsWayAtTheEndIsGivenBack(t *testing.T) {
 
 	const maxAckPending = 1000
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	all := ids("m", 2000)
 	r.publish(all...)
 
@@ -219,10 +197,7 @@ func TestWhatWasOnItsWayAtTheEndIsGivenBack(t *testing.T) {
 		slow := config
 		slow.Unmarshaler = late{&wmnats.NATSMarshaler{}, passes}
 
-		sub, err := nats.NewSubscriber(slow, nil, nats.WithPrefetch(256))
-		require.OK(t, err)
-
-		messages := messagesOf(t, sub, r.topic)
+		sub, messages := r.subscribeNATS(t, slow, nats.WithPrefetch(256))
 
 		for range count {
 			passes <- struct{}{}
@@ -270,7 +245,7 @@ func TestWhatWasGivenBackJustBeforeTheEndIsStillReceived(t *testing.T) {
 	const due = 160 * time.Millisecond
 
 	require.Eventually(t, "the closing subscriber receives the message", func() bool {
-		r := newRoute(t, "nats", address(t, "nats"))
+		r := sharedRoute(t, "nats")
 		r.publish("m")
 
 		previous, err := r.jetStream(t).QueueSubscribeSync(r.topic, "billing", natsgo.AckWait(time.Hour))
@@ -284,9 +259,7 @@ func TestWhatWasGivenBackJustBeforeTheEndIsStillReceived(t *testing.T) {
 		config := natsConfig(r.addr)
 		config.Unmarshaler = arrived
 
-		sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
-		require.OK(t, err)
-		messagesOf(t, sub, r.topic)
+		sub, _ := r.subscribeNATS(t, config, nats.WithPrefetch(256))
 
 		require.OK(t, msg.NakWithDelay(due))
 		require.OK(t, sub.Close())
@@ -301,7 +274,7 @@ func TestAfterARestartALargeBacklogIsThereAgainSoon(t *testing.T) {
 
 	const published = 20_000
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	js := r.jetStream(t)
 
 	for range published {
@@ -330,7 +303,7 @@ func TestAfterARestartALargeBacklogIsThereAgainSoon(t *testing.T) {
 func TestAConsumerThatTheServerHasLostIsMadeAgainForAllItsMembers(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	_, first := r.subscribe(t, prefetchOf(5))
 	_, second := r.subscribe(t, prefetchOf(5))
 	require.OK(t, r.jetStream(t).DeleteConsumer(r.topic, "billing"))
@@ -357,7 +330,7 @@ func TestAConsumerThatTheServerHasLostIsMadeAgainForAllItsMembers(t *testing.T) 
 func TestAConsumerThatSomebodyElseMadeIsMadeAgainWithItsSettings(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	js := r.jetStream(t)
 	_, err := js.AddConsumer(r.topic, &natsgo.ConsumerConfig{
 		Durable: "billing", DeliverGroup: "billing", DeliverSubject: r.topic + "_billing",
@@ -365,10 +338,7 @@ func TestAConsumerThatSomebodyElseMadeIsMadeAgainWithItsSettings(t *testing.T) {
 	})
 	require.OK(t, err)
 
-	sub, err := nats.NewSubscriber(natsConfig(r.addr), nil, nats.WithPrefetch(2000)) // more than a consumer allows by default
-	require.OK(t, err)
-
-	messages := messagesOf(t, sub, r.topic)
+	_, messages := r.subscribeNATS(t, natsConfig(r.addr), nats.WithPrefetch(2000)) // more than a consumer allows by default
 
 	require.OK(t, js.DeleteConsumer(r.topic, "billing"))
 	r.publish("m")
@@ -380,7 +350,7 @@ func TestAConsumerThatSomebodyElseMadeIsMadeAgainWithItsSettings(t *testing.T) {
 func TestAnAckForALostStreamDoesNotCountForTheNewOne(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish("old")
 	_, messages := r.subscribe(t, prefetchOf(2))
 	old := require.Await(t, "a message", messages)
@@ -402,14 +372,11 @@ func TestAnAckForALostStreamDoesNotCountForTheNewOne(t *testing.T) {
 func TestAConsumerThatSomebodyElseMadeAgainAndThatWouldLoseMessagesIsLeft(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	logger := watermill.NewCaptureLogger()
 	sub, err := nats.NewSubscriber(natsConfig(r.addr), logger, nats.WithPrefetch(5))
 	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	_, err = sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	messagesOf(t, sub, r.topic)
 
 	config := r.consumer(t).Config
 	config.AckPolicy, config.DeliverSubject = natsgo.AckAllPolicy, natsgo.NewInbox()
@@ -431,18 +398,9 @@ func TestAConsumerThatSomebodyElseMadeAgainAndThatWouldLoseMessagesIsLeft(t *tes
 func TestAConsumerThatTheSubscriberMadeStaysWithWhatIsNotDone(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	config := natsConfig(r.addr, natsgo.DeliverAll()) // without ManualAck, with which Watermill's subscriber would ack messages in flight when it closes
-	subscribe := func() (*nats.Subscriber, <-chan *message.Message) {
-		t.Helper()
-
-		sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(4))
-		require.OK(t, err)
-
-		return sub, messagesOf(t, sub, r.topic)
-	}
-
-	sub, messages := subscribe()
+	sub, messages := r.subscribeNATS(t, config, nats.WithPrefetch(4))
 	r.publish("done", "left")
 
 	for range 2 {
@@ -453,7 +411,7 @@ func TestAConsumerThatTheSubscriberMadeStaysWithWhatIsNotDone(t *testing.T) {
 
 	require.OK(t, sub.Close())
 
-	_, messages = subscribe()
+	_, messages = r.subscribeNATS(t, config, nats.WithPrefetch(4))
 	require.Equal(t, "what comes at the next start", require.Await(t, "a message", messages).UUID, "left")
 
 	select {

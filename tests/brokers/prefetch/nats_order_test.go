@@ -13,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
@@ -22,25 +23,15 @@ func (r *route) subscribeInOrder(t *testing.T, config wmnats.SubscriberConfig, o
 ) {
 	t.Helper()
 
-	sub, err := nats.NewSubscriber(config, nil, append([]nats.SubscriberOption{nats.WithOrderingKey(keyOf)}, opts...)...)
-	require.OK(t, err)
-
-	return sub, messagesOf(t, sub, r.topic)
+	return r.subscribeNATS(t, config, append([]nats.SubscriberOption{nats.WithOrderingKey(keyOf)}, opts...)...)
 }
 
 // takeUnacked lets a client without signs of progress receive the next n messages, and then disconnects it like a crash.
 func (r *route) takeUnacked(t *testing.T, n int, ackWait time.Duration) []*natsgo.Msg {
 	t.Helper()
 
-	info, err := r.jetStream(t).AddConsumer(r.topic, &natsgo.ConsumerConfig{
-		Durable: "billing", DeliverGroup: "billing", DeliverSubject: r.topic + "_billing",
-		AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait,
-	})
-	require.OK(t, err)
-
-	conn, err := natsgo.Connect(r.addr, patient...)
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
+	info := r.addBilling(t, r.topic+"_billing", ackWait)
+	conn, _ := clients.NATS(t, r.addr, patient...)
 
 	received := make(chan *natsgo.Msg, 2*n)
 	sub, err := conn.ChanQueueSubscribe(info.Config.DeliverSubject, "billing", received)
@@ -79,7 +70,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 	t.Run("a restart while the first message waits for its NakDelay", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
+		r := sharedRoute(t, "nats")
 		r.publish(older...)
 
 		config := natsConfig(r.addr)
@@ -93,27 +84,27 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 
 		r.publish(newer...)
 		_, messages = r.subscribeInOrder(t, config)
-		requireInOrder(t, messages, all)
+		clients.RequireNext(t, messages, all...)
 	})
 
 	for name, prefetch := range map[string]int{"a crash": 16, "a crash, one message at a time": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			r := newRoute(t, "nats", address(t, "nats"))
+			r := sharedRoute(t, "nats")
 			r.publish(older...)
 			r.takeUnacked(t, len(older), delay)
 			r.publish(newer...)
 
 			_, messages := r.subscribeInOrder(t, natsConfig(r.addr), nats.WithPrefetch(prefetch))
-			requireInOrder(t, messages, all)
+			clients.RequireNext(t, messages, all...)
 		})
 	}
 
 	t.Run("a crash, and the last redelivery is slow to unmarshal", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
+		r := sharedRoute(t, "nats")
 		r.publish(all[0])
 		r.takeUnacked(t, 1, delay)
 		r.publish(all[1:]...)
@@ -122,14 +113,14 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		config.Unmarshaler = slowUnmarshaler{all[0]: func() { time.Sleep(time.Second) }} // several lookups of the consumer
 
 		_, messages := r.subscribeInOrder(t, config)
-		requireInOrder(t, messages, all)
+		clients.RequireNext(t, messages, all...)
 	})
 
 	t.Run("a connection that loses messages in transit", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
-		g := newGate(t, r.addr[len("nats://"):])
+		r := sharedRoute(t, "nats")
+		g := newGate(t, hostOf(r.addr))
 		_, messages := r.subscribeInOrder(t, natsConfig("nats://"+g.addr(), natsgo.AckWait(delay)))
 
 		r.publish(older[:5]...)
@@ -143,8 +134,8 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 	t.Run("a connection that loses messages while the client has unread messages", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
-		g := newGate(t, r.addr[len("nats://"):])
+		r := sharedRoute(t, "nats")
+		g := newGate(t, hostOf(r.addr))
 		blocked, unblock := context.WithCancel(t.Context())
 		config := natsConfig("nats://"+g.addr(), natsgo.AckWait(delay))
 		config.Unmarshaler = slowUnmarshaler{all[0]: func() { <-blocked.Done() }}
@@ -164,8 +155,8 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 	t.Run("a new subscription while the old subscription still unmarshals a message", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
-		g := newGate(t, r.addr[len("nats://"):])
+		r := sharedRoute(t, "nats")
+		g := newGate(t, hostOf(r.addr))
 		unmarshaling, began := context.WithCancel(t.Context())
 		blocked, unblock := context.WithCancel(t.Context())
 		config := natsConfig("nats://" + g.addr())
@@ -187,7 +178,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		r.publish(all[1:]...)
 		require.Eventually(t, "the client has subscribed again", func() bool { return r.consumer(t).NumPending == 0 })
 		unblock()
-		requireInOrder(t, messages, all)
+		clients.RequireNext(t, messages, all...)
 	})
 }
 
@@ -196,7 +187,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 func TestANATSRedeliveryThatCrossesTheAckRepeatsTheMessage(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish("m-1", "m-2", "m-3")
 
 	beforeRedelivery, afterRedelivery := context.WithCancel(t.Context())
@@ -212,10 +203,7 @@ func TestANATSRedeliveryThatCrossesTheAckRepeatsTheMessage(t *testing.T) {
 	defer afterRedelivery()
 	defer afterAck()
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
-	require.OK(t, err)
-
-	messages := messagesOf(t, sub, r.topic)
+	_, messages := r.subscribeNATS(t, config, nats.WithPrefetch(256))
 	require.Eventually(t, "the server repeats m-2", func() bool { return r.consumer(t).NumRedelivered >= 2 })
 	afterRedelivery()
 
@@ -236,7 +224,7 @@ func TestANATSRedeliveryThatCrossesTheAckRepeatsTheMessage(t *testing.T) {
 	}
 }
 
-// requireInOrderApartFromRepeats is requireInOrder for a consumer whose short AckWait can expire before an ack. It skips
+// requireInOrderApartFromRepeats is clients.RequireNext for a consumer whose short AckWait can expire before an ack. It skips
 // the redelivery of a message that is no longer expected, as the inbox skips a duplicate.
 func requireInOrderApartFromRepeats(t *testing.T, messages <-chan *message.Message, ids []string) {
 	t.Helper()
@@ -276,7 +264,7 @@ func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
 	t.Run("for a message whose redelivery is far off", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
+		r := sharedRoute(t, "nats")
 		r.publish("m-0")
 		require.OK(t, r.takeUnacked(t, 1, time.Minute)[0].NakWithDelay(time.Hour, natsgo.AckWait(require.Patience)))
 
@@ -288,23 +276,19 @@ func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
 
 		r.publish("m-1")
 
-		logs := watermill.NewCaptureLogger()
+		logs := fixture.NewLog()
 		_, messages := r.subscribeInOrder(t, natsConfig(r.addr), nats.WithLogger(logs))
-		requireInOrder(t, messages, []string{"m-1"})
+		clients.RequireNext(t, messages, "m-1")
 
 		// The subscriber releases the message before it logs.
-		require.Eventually(t, "logs the lost order", func() bool {
-			return slices.ContainsFunc(logs.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
-				return strings.Contains(m.Msg, "not redelivered in time")
-			})
-		})
+		require.Eventually(t, "logs the lost order", func() bool { return len(logs.Lines(watermill.InfoLogLevel, "not redelivered in time")) > 0 })
 	})
 
 	// Each member would wait for the other's messages, for longer than the test does.
 	t.Run("for the messages of other members", func(t *testing.T) {
 		t.Parallel()
 
-		r := newRoute(t, "nats", address(t, "nats"))
+		r := sharedRoute(t, "nats")
 		config := natsConfig(r.addr, natsgo.AckWait(time.Hour))
 		config.CloseTimeout = time.Millisecond
 
@@ -335,7 +319,7 @@ func TestASecondNATSMember(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			r, logs := newRoute(t, "nats", address(t, "nats")), watermill.NewCaptureLogger()
+			r, logs := sharedRoute(t, "nats"), watermill.NewCaptureLogger()
 			sub, err := nats.NewSubscriber(natsConfig(r.addr), logs, c.option)
 			require.OK(t, err)
 
@@ -346,14 +330,7 @@ func TestASecondNATSMember(t *testing.T) {
 			r.publish(all...)
 
 			for range all {
-				select {
-				case msg := <-first:
-					msg.Ack()
-				case msg := <-second:
-					msg.Ack()
-				case <-time.After(require.Patience):
-					t.Fatal("a message is missing")
-				}
+				fromEither(t, first, second).Ack()
 			}
 
 			logged := logs.Captured()[watermill.ErrorLogLevel]

@@ -1,14 +1,13 @@
 package prefetch_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -16,8 +15,8 @@ import (
 func behindGate(t *testing.T, opts ...natsgo.Option) (*route, *gate, <-chan *message.Message, <-chan struct{}) {
 	t.Helper()
 
-	r := newRoute(t, "nats", address(t, "nats"))
-	g := newGate(t, r.addr[len("nats://"):])
+	r := sharedRoute(t, "nats")
+	g := newGate(t, hostOf(r.addr))
 	tried := make(chan struct{}, 1000)
 	config := natsConfig("nats://" + g.addr())
 	config.NatsOptions = append(opts, natsgo.CustomReconnectDelay(func(int) time.Duration {
@@ -29,12 +28,7 @@ func behindGate(t *testing.T, opts ...natsgo.Option) (*route, *gate, <-chan *mes
 		return time.Millisecond
 	}))
 
-	sub, err := nats.NewSubscriber(config, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeNATS(t, config)
 
 	return r, g, messages, tried
 }
@@ -67,11 +61,7 @@ func TestASubscriptionEndsWhenTheClientHasGivenUp(t *testing.T) {
 
 	g.set(false)
 
-	restarted, err := nats.NewSubscriber(natsConfig("nats://"+g.addr()), nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, restarted.Close()) })
-
-	messages = messagesOf(t, restarted, r.topic)
+	_, messages = r.subscribeNATS(t, natsConfig("nats://"+g.addr()))
 	r.publish("m")
-	requireInOrder(t, messages, []string{"m"})
+	clients.RequireNext(t, messages, "m")
 }

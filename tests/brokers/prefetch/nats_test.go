@@ -1,9 +1,7 @@
 package prefetch_test
 
 import (
-	"context"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,13 +10,15 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestAHandlerThatTakesLongerThanAckWaitKeepsItsMessage(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	w := newWorkInMemory(t)
 	w.expect(ids("m", 8)...)
 	r.publish(w.ids...)
@@ -50,19 +50,14 @@ func TestAHandlerThatTakesLongerThanAckWaitKeepsItsMessage(t *testing.T) {
 func TestAHandlerKeepsItsMessageAfterAckWaitWasLowered(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	js := r.jetStream(t)
 
-	sub, err := nats.NewSubscriber(natsConfig(r.addr, natsgo.AckWait(time.Minute)), nil, nats.WithPrefetch(256))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(t.Context(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeNATS(t, natsConfig(r.addr, natsgo.AckWait(time.Minute)), nats.WithPrefetch(256))
 
 	config := r.consumer(t).Config
 	config.AckWait = time.Second
-	_, err = js.UpdateConsumer(r.topic, &config)
+	_, err := js.UpdateConsumer(r.topic, &config)
 	require.OK(t, err)
 
 	r.publish("e1")
@@ -93,18 +88,13 @@ func (p panicking) WaitTime(delivered uint64) time.Duration { return p[delivered
 func TestNakDelayThatPanicsDoesNotEndTheProcess(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish("e1")
 
 	config := natsConfig(r.addr)
 	config.NakDelay = panicking{time.Millisecond}
 
-	sub, err := nats.NewSubscriber(config, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(t.Context(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeNATS(t, config)
 	require.Await(t, "the first delivery", messages).Nack()
 	require.Await(t, "the second", messages).Nack()
 	require.Await(t, "the third", messages).Ack()
@@ -113,7 +103,7 @@ func TestNakDelayThatPanicsDoesNotEndTheProcess(t *testing.T) {
 func TestNakDelayKeepsItsMeaning(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	w := newWorkInMemory(t)
 	w.expect("good", "bad", "better")
 	r.publish(w.ids...)
@@ -121,7 +111,7 @@ func TestNakDelayKeepsItsMeaning(t *testing.T) {
 	config := natsConfig(r.addr)
 	config.NakDelay = wmnats.NewMaxRetryDelay(300*time.Millisecond, 3)
 
-	var times []time.Time
+	var times running.List[time.Time]
 
 	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
 	require.OK(t, err)
@@ -130,9 +120,7 @@ func TestNakDelayKeepsItsMeaning(t *testing.T) {
 			return nil
 		}
 
-		w.mu.Lock()
-		times = append(times, time.Now())
-		w.mu.Unlock()
+		times.Add(time.Now())
 
 		return errFails
 	})
@@ -142,7 +130,7 @@ func TestNakDelayKeepsItsMeaning(t *testing.T) {
 	})
 
 	for i := range 2 {
-		if pause := times[i+1].Sub(times[i]); pause < 250*time.Millisecond {
+		if pause := times.All()[i+1].Sub(times.All()[i]); pause < 250*time.Millisecond {
 			t.Errorf("it came again after %s", pause)
 		}
 	}
@@ -152,85 +140,66 @@ func TestNakDelayKeepsItsMeaning(t *testing.T) {
 func TestAKeyWaitsForItsNackedMessageAsLongAsBackOffSays(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	backOff := natsgo.BackOff([]time.Duration{time.Second, 5 * time.Second})
 
-	sub, err := nats.NewSubscriber(natsConfig(r.addr, backOff, natsgo.MaxDeliver(10)), nil, nats.WithOrderingKey(keyOf))
-	require.OK(t, err)
-
-	messages := messagesOf(t, sub, r.topic)
+	_, messages := r.subscribeNATS(t, natsConfig(r.addr, backOff, natsgo.MaxDeliver(10)), nats.WithOrderingKey(keyOf))
 	r.publish("key-1", "key-2")
 
 	for range 2 {
 		require.Await(t, "the first", messages).Nack()
 	}
 
-	for _, id := range []string{"key-1", "key-2"} {
-		msg := require.Await(t, "a message", messages)
-		require.Equal(t, "what comes", msg.UUID, id)
-		msg.Ack()
-	}
+	clients.RequireNext(t, messages, "key-1", "key-2")
 }
 
 func TestTheMessagesOfAKeyStayInOrderWhateverSubscribersCountSays(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	config := natsConfig(r.addr)
 	config.SubscribersCount = 4
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
-	require.OK(t, err)
-
-	messages := messagesOf(t, sub, r.topic)
+	_, messages := r.subscribeNATS(t, config, nats.WithPrefetch(8), nats.WithOrderingKey(keyOf))
 	all := ids("m", 100)
 	r.publish(all...)
-	requireInOrder(t, messages, all)
+	clients.RequireNext(t, messages, all...)
 }
 
 func TestOneAtATimeANackedMessageComesAgainBeforeTheNext(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	all := ids("m", 10)
 	r.publish(all...)
 
 	_, messages := r.subscribe(t, prefetchOf(1))
 	require.Await(t, "the first", messages).Nack()
-	requireInOrder(t, messages, all)
+	clients.RequireNext(t, messages, all...)
 }
 
 // It does not wait for the handlers that are still running.
 func TestWhatWaitsBeyondTheWindowIsGivenBackAtTheEnd(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish(ids("m", 20)...)
 
 	config := natsConfig(r.addr, natsgo.AckWait(time.Hour))
 	config.CloseTimeout = time.Hour
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(2))
-	require.OK(t, err)
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	sub, messages := r.subscribeNATS(t, config, nats.WithPrefetch(2))
 
 	held := require.Await(t, "a message", messages)
 	require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumAckPending == 20 })
 
-	closed := make(chan error, 1)
-
-	go func() { closed <- sub.Close() }()
+	closed := running.Go(sub.Close)
 	defer func() {
 		held.Ack()
 		require.OK(t, require.Await(t, "the end of Close", closed))
 	}()
 
-	next, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
-	require.OK(t, err)
-
-	others := messagesOf(t, next, r.topic)
+	_, others := r.subscribeNATS(t, config, nats.WithPrefetch(256))
 
 	for range 19 {
 		require.Await(t, "the rest", others).Ack()
@@ -241,17 +210,12 @@ func TestWhatWaitsBeyondTheWindowIsGivenBackAtTheEnd(t *testing.T) {
 func TestAMessageThatIsInAHandlerIsNotDispatchedBesideIt(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
-	g := newGate(t, strings.TrimPrefix(r.addr, "nats://"))
+	r := sharedRoute(t, "nats")
+	g := newGate(t, hostOf(r.addr))
 	config := natsConfig("nats://"+g.addr(), natsgo.AckWait(time.Second))
 	config.NatsOptions = append(slices.Clip(config.NatsOptions), natsgo.IgnoreDiscoveredServers())
 
-	sub, err := nats.NewSubscriber(config, nil, nats.WithPrefetch(256))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeNATS(t, config, nats.WithPrefetch(256))
 	r.publish("long")
 
 	msg := require.Await(t, "a message", messages)
@@ -263,9 +227,7 @@ func TestAMessageThatIsInAHandlerIsNotDispatchedBesideIt(t *testing.T) {
 
 	r.publish("next")
 
-	next := require.Await(t, "a message", messages)
-	require.Equal(t, "what comes", next.UUID, "next")
-	next.Ack()
+	clients.RequireNext(t, messages, "next")
 	msg.Ack()
 	require.Eventually(t, "the acks count", func() bool { return r.consumer(t).AckFloor.Stream == 2 })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // ordered makes each event note how many effects of its key its handler has seen, and expects n events of each key.
@@ -23,11 +24,7 @@ func (w *work) ordered(keys, n int) {
 	w.insert = "INSERT INTO " + effects + ` (event, note) SELECT $1::text, count(*) FROM ` + effects +
 		` WHERE split_part(event, '-', 1) = split_part($1::text, '-', 1)`
 
-	for i := range n {
-		for k := range keys {
-			w.expect(fmt.Sprintf("k%d-%d", k, i))
-		}
-	}
+	w.expectKeys(keys, n)
 }
 
 func (w *work) requireOrder() {
@@ -93,12 +90,12 @@ func TestTheEffectsOfAKeyAreInOrderThoughItsMessagesShareTransactions(t *testing
 			each = 1000
 		}
 
-		tp := newTopic(t, address(t, "kafka"), partitions, nil)
+		tp := sharedTopic(t, partitions, nil)
 		w := newWork(t, inbox.WithBatching(64))
 		w.ordered(partitions, each)
 		tp.spread(partitions, w.ids...)
 
-		r := &route{broker: "kafka", addr: address(t, "kafka"), topic: tp.name}
+		r := &route{broker: "kafka", addr: servers.Addr(t, "kafka"), topic: tp.name}
 		join := func() (leave func()) {
 			return r.start(w, options{prefetch: 64, ordered: true}, func(msg *message.Message) error {
 				time.Sleep(time.Millisecond)

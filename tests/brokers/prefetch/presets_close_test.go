@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -28,13 +29,13 @@ func onEachWire(t *testing.T, test func(t *testing.T, p *preset, pub message.Pub
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 
-			line, err := wire.New(hostOf(address(t, broker)))
+			line, err := wire.New(hostOf(servers.Addr(t, broker)))
 			running.CloseLater(t, line, err)
 
 			direct, p := directPreset(t, broker), newPreset(t, broker, wire.Dialer(line.Addr()))
 			arrived := running.Collect(t, direct.subscriber(t, "mailer"), p.topic)
 
-			pub, err := p.newPublisher(p.url)
+			pub, err := p.NewPublisher()
 			require.OK(t, err)
 			require.OK(t, pub.Publish(p.topic, keyedMessages("first")...))
 			require.Eventually(t, "the first message", func() bool { return len(arrived()) == 1 })
@@ -44,20 +45,12 @@ func onEachWire(t *testing.T, test func(t *testing.T, p *preset, pub message.Pub
 	}
 }
 
-func inBackground(call func() error) <-chan error {
-	result := make(chan error, 1)
-
-	go func() { result <- call() }()
-
-	return result
-}
-
 func TestAPresetsCloseAwaitsAConfirmation(t *testing.T) {
 	t.Parallel()
 	onEachWire(t, func(t *testing.T, p *preset, pub message.Publisher, line *wire.Wire, arrived func() []*message.Message) {
 		line.Delay(200 * time.Millisecond)
 
-		published := inBackground(func() error { return pub.Publish(p.topic, keyedMessages("second")...) })
+		published := running.Go(func() error { return pub.Publish(p.topic, keyedMessages("second")...) })
 
 		require.Eventually(t, "the broker has the message", func() bool { return len(arrived()) == 2 })
 		require.OK(t, pub.Close())
@@ -84,7 +77,7 @@ func TestNoPublishWaitsForCloseBesideASilentBroker(t *testing.T) {
 		require.Eventually(t, "the broker has the message", func() bool { return len(arrived()) == 2 })
 		line.Hush()
 
-		closed := inBackground(pub.Close)
+		closed := running.Go(pub.Close)
 
 		// Kafka's running call lasts for longer than this wait. A call that begins before Close also hangs, so this keeps calling.
 		require.EventuallyWithin(t, 20*time.Second, "a call is refused", func() bool {
@@ -114,7 +107,7 @@ func TestCleanStopsInABacklogRepeatNoOutput(t *testing.T) {
 			db.SetMaxOpenConns(20)
 			db.SetDuration(t, "Publish", require.Patience) // a busy machine can stall for longer than a duplicate waits
 
-			invoices, feeder := p.topic+"-invoices", p.publisher(t)
+			invoices, feeder := p.topic+"-invoices", p.Publisher(t)
 			arrived := running.Collect(t, p.subscriber(t, "mailer"), invoices)
 
 			require.OK(t, p.subscriber(t, "billing").SubscribeInitialize(p.topic))
@@ -157,8 +150,7 @@ func startInvoicing(t *testing.T, db *testdb.DB, p *preset, invoices string) (st
 
 	s, router := fixture.New(t, db, inbox.WithTxTimeout(require.Patience)), running.NewRouter(t)
 
-	events, err := s.Inbox.Publisher("events", p.publisher(t))
-	require.OK(t, err)
+	events := fixture.NewPublisher(t, s.Inbox, "events", p.Publisher(t))
 
 	invoice := func(msg *message.Message) ([]*message.Message, error) {
 		return keyedMessages("invoice of " + msg.UUID), s.Write(msg.Context(), msg.UUID)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
@@ -15,19 +16,18 @@ func TestNATSPresetReplicatesItsStreamInACluster(t *testing.T) {
 
 	cluster := servers.NewNATSCluster(t.TempDir(), t.TempDir(), t.TempDir())
 	for _, server := range cluster {
-		t.Cleanup(func() { require.OK(t, server.Kill()) })
-		require.OK(t, server.Start(t.Context()))
+		servers.StartPrivate(t, server)
 	}
 
 	p := directPreset(t, "nats")
-	p.url, p.topic = fmt.Sprintf("%s,%s", cluster[0].Addr(), cluster[1].Addr()), "orders"
-	pub, sub := p.publisher(t), p.subscriber(t, "billing")
+	p.URL, p.topic = fmt.Sprintf("%s,%s", cluster[0].Addr(), cluster[1].Addr()), "orders"
+	pub, sub := p.Publisher(t), p.subscriber(t, "billing")
 
 	require.Eventually(t, "the cluster has formed", func() bool { return sub.SubscribeInitialize(p.topic) == nil })
 	require.OK(t, pub.Publish(p.topic, keyedMessages("m")...))
-	requireInOrder(t, messagesOf(t, sub, p.topic), []string{"m"})
+	clients.RequireNext(t, messagesOf(t, sub, p.topic), "m")
 
-	info, err := (&route{addr: p.url}).jetStream(t).StreamInfo(p.topic)
+	info, err := (&route{addr: p.URL}).jetStream(t).StreamInfo(p.topic)
 	require.OK(t, err)
 	require.Equal(t, "replicas", info.Config.Replicas, 3)
 }

@@ -7,17 +7,19 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestNATSPresetContinuesWithAnExistingConsumer(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	r.publish("handled")
 
 	earlier, messages := r.subscribe(t, prefetchOf(10))
-	requireInOrder(t, messages, []string{"handled"})
+	clients.RequireNext(t, messages, "handled")
 	require.OK(t, earlier.Close())
 
 	sub, err := nats.NewDurableSubscriber(r.addr, "billing")
@@ -25,19 +27,18 @@ func TestNATSPresetContinuesWithAnExistingConsumer(t *testing.T) {
 
 	messages = messagesOf(t, sub, r.topic)
 	r.publish("new")
-	requireInOrder(t, messages, []string{"new"})
+	clients.RequireNext(t, messages, "new")
 }
 
 func TestNATSPresetRefusesSetupsThatLoseMessages(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "nats", address(t, "nats"))
+	r := sharedRoute(t, "nats")
 	_, err := r.jetStream(t).AddConsumer(r.topic, &natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy, MaxDeliver: 3})
 	require.OK(t, err)
 
 	sub, err := nats.NewDurableSubscriber(r.addr, "billing")
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	_, err = sub.Subscribe(t.Context(), r.topic)
 	require.ErrorNames(t, err, "MaxDeliver 3")
@@ -51,7 +52,7 @@ func TestNATSPresetReadsSeveralTopicsOfAnExistingStream(t *testing.T) {
 	t.Parallel()
 
 	p := directPreset(t, "nats")
-	js := (&route{addr: p.url}).jetStream(t)
+	_, js := clients.NATS(t, p.URL)
 	stream, _, _ := strings.Cut(p.topic, ".")
 
 	_, err := js.AddStream(&natsgo.StreamConfig{Name: stream, Subjects: []string{stream + ".>"}})
@@ -62,6 +63,6 @@ func TestNATSPresetReadsSeveralTopicsOfAnExistingStream(t *testing.T) {
 	for _, event := range []string{"placed", "paid"} {
 		_, err := js.Publish(stream+"."+event, nil, natsgo.MsgId(event))
 		require.OK(t, err)
-		requireInOrder(t, messagesOf(t, sub, stream+"."+event), []string{event})
+		clients.RequireNext(t, messagesOf(t, sub, stream+"."+event), event)
 	}
 }

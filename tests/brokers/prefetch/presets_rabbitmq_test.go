@@ -7,6 +7,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -14,12 +15,7 @@ import (
 func (p *preset) declareQueue(t *testing.T, consumer string, arguments amqp091.Table) *amqp091.Channel {
 	t.Helper()
 
-	conn, err := amqp091.Dial(p.url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, conn.Close()) })
-
-	channel, err := conn.Channel()
-	require.OK(t, err)
+	_, channel := clients.AMQP(t, p.URL)
 	require.OK(t, channel.ExchangeDeclare(p.topic, "fanout", true, false, false, false, nil))
 
 	queue, err := channel.QueueDeclare(p.topic+"_"+consumer+"-"+p.topic, true, false, false, false, arguments)
@@ -36,7 +32,7 @@ func TestRabbitMQPresetPublisherReportsEveryMessageThatIsNotStored(t *testing.T)
 
 	p := directPreset(t, "rabbitmq")
 	p.declareQueue(t, "billing", amqp091.Table{"x-max-length": publishers * each, "x-overflow": "reject-publish"})
-	pub := p.publisher(t)
+	pub := p.Publisher(t)
 
 	var publishing sync.WaitGroup
 
@@ -59,5 +55,5 @@ func TestRabbitMQPresetReadsForeignMessagesFromAnExistingQueue(t *testing.T) {
 	p := directPreset(t, "rabbitmq")
 	foreign := amqp091.Publishing{MessageId: "foreign", Headers: amqp091.Table{"attempt": 1}}
 	require.OK(t, p.declareQueue(t, "classic", nil).Publish(p.topic, "", false, false, foreign))
-	requireInOrder(t, messagesOf(t, p.subscriber(t, "classic"), p.topic), []string{"foreign"})
+	clients.RequireNext(t, messagesOf(t, p.subscriber(t, "classic"), p.topic), "foreign")
 }

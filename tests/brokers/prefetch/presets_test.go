@@ -2,65 +2,37 @@ package prefetch_test
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
-	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
-type initializingSubscriber interface {
-	message.Subscriber
-	message.SubscribeInitializer
-}
-
-// preset is one broker's pair of preset constructors, and a topic that does not exist yet.
+// preset is one broker's preset, and a topic that does not exist yet.
 type preset struct {
-	url, topic    string
-	newSubscriber func(url, consumer string) (initializingSubscriber, error)
-	newPublisher  func(url string) (message.Publisher, error)
+	clients.Preset
+
+	topic string
 }
 
 // newPreset returns presets that connect through the dialer, which also exercises WithClientConfig.
 func newPreset(t *testing.T, broker string, via natsgo.CustomDialer) *preset {
 	t.Helper()
 
-	p := &preset{url: address(t, broker), topic: fmt.Sprintf("orders-%d-%d.placed", time.Now().UnixNano(), topics.Add(1))}
-
-	switch broker {
-	case "kafka":
-		client := kafka.WithClientConfig(func(c *sarama.Config) { c.Net.Proxy.Enable, c.Net.Proxy.Dialer = true, via })
-		p.newPublisher = func(url string) (message.Publisher, error) { return kafka.NewDurablePublisher(url, client) }
-		p.newSubscriber = func(url, name string) (initializingSubscriber, error) {
-			return kafka.NewDurableSubscriber(url, name, client)
-		}
-	case "rabbitmq":
-		client := amqp.WithClientConfig(func(c *amqp091.Config) { c.Dial = via.Dial })
-		p.newPublisher = func(url string) (message.Publisher, error) { return amqp.NewDurablePublisher(url, client) }
-		p.newSubscriber = func(url, name string) (initializingSubscriber, error) {
-			return amqp.NewDurableSubscriber(url, name, client)
-		}
-	default:
-		client := nats.WithClientConfig(func(o *natsgo.Options) { o.CustomDialer, o.Timeout = via, time.Minute })
-		p.newPublisher = func(url string) (message.Publisher, error) { return nats.NewDurablePublisher(url, client) }
-		p.newSubscriber = func(url, name string) (initializingSubscriber, error) {
-			return nats.NewDurableSubscriber(url, name, client)
-		}
-	}
-
-	return p
+	return &preset{clients.Preset{Broker: broker, URL: servers.Addr(t, broker), Dialer: via}, clients.NewName() + ".placed"}
 }
 
 func directPreset(t *testing.T, broker string) *preset {
@@ -77,7 +49,7 @@ func onEachPreset(t *testing.T, test func(t *testing.T, p *preset, g *gate)) {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 
-			g := newGate(t, hostOf(address(t, broker)))
+			g := newGate(t, hostOf(servers.Addr(t, broker)))
 			test(t, newPreset(t, broker, wire.Dialer(g.addr())), g)
 		})
 	}
@@ -92,24 +64,10 @@ func hostOf(address string) string {
 }
 
 // subscriber adds the topic to the consumer's name, so that parallel tests share no Kafka group.
-func (p *preset) subscriber(t *testing.T, consumer string) initializingSubscriber {
+func (p *preset) subscriber(t *testing.T, consumer string) clients.Subscriber {
 	t.Helper()
 
-	sub, err := p.newSubscriber(p.url, consumer+"-"+p.topic)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	return sub
-}
-
-func (p *preset) publisher(t *testing.T) message.Publisher {
-	t.Helper()
-
-	pub, err := p.newPublisher(p.url)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
-
-	return pub
+	return p.Subscriber(t, consumer+"-"+p.topic)
 }
 
 // keyedMessages returns messages that Kafka keeps in one partition.
@@ -126,8 +84,8 @@ func keyedMessages(ids ...string) []*message.Message {
 func TestPresetConsumersEachGetTheBacklogAndResumeAfterARestart(t *testing.T) {
 	t.Parallel()
 	onEachPreset(t, func(t *testing.T, p *preset, _ *gate) {
-		pub, backlog := p.publisher(t), ids("m", 70)
-		subscribers := []initializingSubscriber{p.subscriber(t, "billing"), p.subscriber(t, "*main.Send mail/v2")}
+		pub, backlog := p.Publisher(t), ids("m", 70)
+		subscribers := []clients.Subscriber{p.subscriber(t, "billing"), p.subscriber(t, "*main.Send mail/v2")}
 
 		for _, sub := range subscribers {
 			require.OK(t, sub.SubscribeInitialize(p.topic))
@@ -136,12 +94,12 @@ func TestPresetConsumersEachGetTheBacklogAndResumeAfterARestart(t *testing.T) {
 		require.OK(t, pub.Publish(p.topic, keyedMessages(backlog...)...))
 
 		for _, sub := range subscribers {
-			requireInOrder(t, messagesOf(t, sub, p.topic), backlog)
+			clients.RequireNext(t, messagesOf(t, sub, p.topic), backlog...)
 			require.OK(t, sub.Close())
 		}
 
 		require.OK(t, pub.Publish(p.topic, keyedMessages("later")...))
-		requireInOrder(t, messagesOf(t, p.subscriber(t, "billing"), p.topic), []string{"later"})
+		clients.RequireNext(t, messagesOf(t, p.subscriber(t, "billing"), p.topic), "later")
 
 		require.OK(t, pub.Close())
 		require.ErrorNames(t, pub.Publish(p.topic, keyedMessages("too late")...), "closed")
@@ -164,8 +122,8 @@ func TestPresetsRefuseTwoHandlersOnOneSubscription(t *testing.T) {
 		require.Await(t, "the end of the subscription", first)
 
 		again := messagesOf(t, sub, p.topic)
-		require.OK(t, p.publisher(t).Publish(p.topic, keyedMessages("m")...))
-		requireInOrder(t, again, []string{"m"})
+		require.OK(t, p.Publisher(t).Publish(p.topic, keyedMessages("m")...))
+		clients.RequireNext(t, again, "m")
 	})
 }
 
@@ -174,22 +132,22 @@ func TestPresetsHaveNoDeliveryLimit(t *testing.T) {
 	t.Parallel()
 	onEachPreset(t, func(t *testing.T, p *preset, _ *gate) {
 		messages := messagesOf(t, p.subscriber(t, "billing"), p.topic)
-		require.OK(t, p.publisher(t).Publish(p.topic, keyedMessages("m")...))
+		require.OK(t, p.Publisher(t).Publish(p.topic, keyedMessages("m")...))
 
 		for range 25 {
 			require.Await(t, "a delivery", messages).Nack()
 		}
 
-		requireInOrder(t, messages, []string{"m"})
+		clients.RequireNext(t, messages, "m")
 	})
 }
 
 func TestPresetsReconnect(t *testing.T) {
 	t.Parallel()
 	onEachPreset(t, func(t *testing.T, p *preset, g *gate) {
-		pub, messages := p.publisher(t), messagesOf(t, p.subscriber(t, "billing"), p.topic)
+		pub, messages := p.Publisher(t), messagesOf(t, p.subscriber(t, "billing"), p.topic)
 		require.OK(t, pub.Publish(p.topic, keyedMessages("before")...))
-		requireInOrder(t, messages, []string{"before"})
+		clients.RequireNext(t, messages, "before")
 		require.Equal(t, "connected through the configured dialer", g.passed(), true)
 
 		g.set(true)
@@ -207,12 +165,15 @@ func TestPresetsReconnect(t *testing.T) {
 func TestPresetsNameBadInput(t *testing.T) {
 	t.Parallel()
 	onEachPreset(t, func(t *testing.T, p *preset, _ *gate) {
-		_, err := p.newSubscriber(p.url, " ")
+		_, err := p.NewSubscriber(" ")
 		require.ErrorNames(t, err, "consumer name")
 
 		for _, bad := range []string{"", "amqp://user:secret@127.0.0.1:port/"} {
-			_, subscriberErr := p.newSubscriber(bad, "billing")
-			_, publisherErr := p.newPublisher(bad)
+			broken := p.Preset
+			broken.URL = bad
+
+			_, subscriberErr := broken.NewSubscriber("billing")
+			_, publisherErr := broken.NewPublisher()
 
 			for _, err := range []error{subscriberErr, publisherErr} {
 				require.ErrorNames(t, err, "the URL must have the form")
@@ -222,7 +183,7 @@ func TestPresetsNameBadInput(t *testing.T) {
 
 		_, err = p.subscriber(t, "billing").Subscribe(t.Context(), "")
 		require.ErrorNames(t, err, "topic")
-		require.ErrorNames(t, p.publisher(t).Publish("", keyedMessages("m")...), "topic")
+		require.ErrorNames(t, p.Publisher(t).Publish("", keyedMessages("m")...), "topic")
 	})
 }
 
@@ -235,9 +196,9 @@ func TestPresetPublishersIgnoreTheOptionsOfSubscribers(t *testing.T) {
 		require.OK(t, pub.Close())
 	}
 
-	requireConnected(amqp.NewDurablePublisher(address(t, "rabbitmq"), amqp.WithPrefetch(1)))
-	requireConnected(kafka.NewDurablePublisher(address(t, "kafka"), kafka.WithPrefetch(1), kafka.WithReadUncommitted()))
-	requireConnected(nats.NewDurablePublisher(address(t, "nats"), nats.WithPrefetch(1)))
+	requireConnected(amqp.NewDurablePublisher(servers.Addr(t, "rabbitmq"), amqp.WithPrefetch(1)))
+	requireConnected(kafka.NewDurablePublisher(servers.Addr(t, "kafka"), kafka.WithPrefetch(1), kafka.WithReadUncommitted()))
+	requireConnected(nats.NewDurablePublisher(servers.Addr(t, "nats"), nats.WithPrefetch(1)))
 }
 
 func TestKafkaPresetsCreateTopicsAndWaitForAllReplicas(t *testing.T) {
@@ -246,11 +207,10 @@ func TestKafkaPresetsCreateTopicsAndWaitForAllReplicas(t *testing.T) {
 	p := directPreset(t, "kafka")
 	noAutoCreation := kafka.WithClientConfig(func(c *sarama.Config) { c.Metadata.AllowAutoTopicCreation = false })
 
-	pub, err := kafka.NewDurablePublisher("kafka://"+p.url, noAutoCreation, kafka.WithClientConfig(func(c *sarama.Config) {
+	pub, err := kafka.NewDurablePublisher("kafka://"+p.URL, noAutoCreation, kafka.WithClientConfig(func(c *sarama.Config) {
 		require.Equal(t, "required acks", c.Producer.RequiredAcks, sarama.WaitForAll)
 	}))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	running.CloseLater(t, pub, err)
 	require.OK(t, pub.Publish(p.topic, message.NewMessage("", nil)))
 
 	msg := require.Await(t, "a record without an id", messagesOf(t, p.subscriber(t, "billing"), p.topic))

@@ -8,6 +8,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -46,16 +47,11 @@ func TestAFailingMessageStaysFirstWhenAnotherConsumerTakesOver(t *testing.T) {
 			test.queue["x-single-active-consumer"] = true
 			r, config, _ := rabbitMQQueue(t, test.queue)
 
-			fixed, err := amqp.NewSubscriber(config, nil, test.order)
-			require.OK(t, err)
+			g, gated := newGate(t, hostOf(r.addr)), config
+			gated.Connection.AmqpURI = "amqp://guest:guest@" + g.addr() + "/"
 
-			g := newGate(t, r.hostPort(t))
-			config.Connection.AmqpURI = "amqp://guest:guest@" + g.addr() + "/"
-
-			broken, err := amqp.NewSubscriber(config, nil, test.order)
-			require.OK(t, err)
-
-			failing, next := messagesOf(t, broken, r.topic), messagesOf(t, fixed, r.topic)
+			broken, failing := r.subscribeAMQP(t, gated, test.order)
+			_, next := r.subscribeAMQP(t, config, test.order)
 			all := ids("m", 50)
 			r.publish(all...)
 			failRepeatedly(t, failing, all[0], 3)
@@ -66,7 +62,7 @@ func TestAFailingMessageStaysFirstWhenAnotherConsumerTakesOver(t *testing.T) {
 				require.OK(t, broken.Close())
 			}
 
-			requireInOrder(t, next, all)
+			clients.RequireNext(t, next, all...)
 		})
 	}
 }
@@ -75,18 +71,16 @@ func TestRabbitMQPresetKeepsTheOrderAcrossInstances(t *testing.T) {
 	t.Parallel()
 
 	p := directPreset(t, "rabbitmq")
-	p.newSubscriber = func(url, name string) (initializingSubscriber, error) {
-		return amqp.NewDurableSubscriber(url, name, amqp.WithOrderingKey(keyOf))
-	}
+	p.Key = keyOf
 
 	broken := p.subscriber(t, "billing")
 	failing, next := messagesOf(t, broken, p.topic), messagesOf(t, p.subscriber(t, "billing"), p.topic)
 	all := ids("m", 5)
 
-	require.OK(t, p.publisher(t).Publish(p.topic, keyedMessages(all...)...))
+	require.OK(t, p.Publisher(t).Publish(p.topic, keyedMessages(all...)...))
 	failRepeatedly(t, failing, all[0], 3)
 	require.OK(t, broken.Close())
-	requireInOrder(t, next, all)
+	clients.RequireNext(t, next, all...)
 }
 
 func TestTheDeliveryLimitAlsoHoldsForOrderedMessages(t *testing.T) {
@@ -95,13 +89,11 @@ func TestTheDeliveryLimitAlsoHoldsForOrderedMessages(t *testing.T) {
 	const limit = 3
 
 	r, config, dead := rabbitMQQueue(t, amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": limit})
-	sub, err := amqp.NewSubscriber(config, nil, amqp.WithOrderingKey(keyOf))
-	require.OK(t, err)
-
-	messages, all := messagesOf(t, sub, r.topic), ids("m", 5)
+	_, messages := r.subscribeAMQP(t, config, amqp.WithOrderingKey(keyOf))
+	all := ids("m", 5)
 	r.publish(all...)
 
 	failRepeatedly(t, messages, all[0], limit+1)
-	requireInOrder(t, messages, all[1:])
+	clients.RequireNext(t, messages, all[1:]...)
 	require.Eventually(t, "it is a dead letter", func() bool { return dead() == 1 })
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,14 +14,17 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // rabbitMQQueue creates a queue whose dead letters go to a second queue. dead returns their number.
 func rabbitMQQueue(t *testing.T, arguments amqp091.Table) (r *route, config wmamqp.Config, dead func() int) {
 	t.Helper()
 
-	r = newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r = sharedRoute(t, "rabbitmq")
 	graves := r.topic + "-dead"
 	r.topic += "-with-dead-letters"
 	config = rabbitMQConfig(r.addr)
@@ -29,14 +33,8 @@ func rabbitMQQueue(t *testing.T, arguments amqp091.Table) (r *route, config wmam
 
 	maps.Copy(config.Queue.Arguments, arguments)
 
-	conn, err := amqp091.Dial(r.addr)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, conn.Close()) })
-
-	channel, err := conn.Channel()
-	require.OK(t, err)
-
-	_, err = channel.QueueDeclare(graves, true, false, false, false, nil)
+	_, channel := clients.AMQP(t, r.addr)
+	_, err := channel.QueueDeclare(graves, true, false, false, false, nil)
 	require.OK(t, err)
 
 	return r, config, func() int {
@@ -63,13 +61,7 @@ func TestAQuorumQueuesDeliveryLimitHolds(t *testing.T) {
 	r.publish(w.ids...)
 
 	begin := time.Now()
-	w.start(sub, r.topic, func(msg *message.Message) error {
-		if msg.UUID == "m-7" {
-			return errFails
-		}
-
-		return nil
-	})
+	w.start(sub, r.topic, failUntil(new(atomic.Bool), "m-7"))
 
 	w.awaitDone("m-7")
 	require.Eventually(t, "it is a dead letter", func() bool { return dead() == 1 })
@@ -85,24 +77,16 @@ func TestARestartCountsOnceForTheDeliveryLimit(t *testing.T) {
 	t.Parallel()
 
 	r, config, _ := rabbitMQQueue(t, amqp091.Table{"x-queue-type": "quorum"})
-	subscribe := func() (*inboxamqp.Subscriber, <-chan *message.Message) {
-		t.Helper()
+	unordered := inboxamqp.WithOrderingKey(func(*message.Message) string { return "" })
 
-		unordered := func(*message.Message) string { return "" }
-		sub, err := inboxamqp.NewSubscriber(config, nil, inboxamqp.WithPrefetch(10), inboxamqp.WithOrderingKey(unordered))
-		require.OK(t, err)
-
-		return sub, messagesOf(t, sub, r.topic)
-	}
-
-	sub, messages := subscribe()
+	sub, messages := r.subscribeAMQP(t, config, inboxamqp.WithPrefetch(10), unordered)
 	r.publish(ids("m", 10)...)
 
 	first := require.Await(t, "a message", messages)
 	time.AfterFunc(time.Second, func() { first.Ack() })
 	require.OK(t, sub.Close())
 
-	_, messages = subscribe()
+	_, messages = r.subscribeAMQP(t, config, inboxamqp.WithPrefetch(10), unordered)
 
 	for range 9 {
 		msg := require.Await(t, "the rest", messages)
@@ -120,23 +104,17 @@ func TestWhatArrivesAtTheEndDoesNotWaitForAHandler(t *testing.T) {
 
 	const prefetch = 100
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r := sharedRoute(t, "rabbitmq")
 	r.publish(ids("m", 3*prefetch)...)
 
 	sub, messages := r.subscribe(t, prefetchOf(prefetch))
-	held := []*message.Message{}
-
-	for range prefetch {
-		held = append(held, require.Await(t, "a message", messages))
-	}
+	held := clients.Take(t, messages, prefetch)
 
 	for _, msg := range held[1:] {
 		msg.Ack()
 	}
 
-	closed := make(chan error, 1)
-
-	go func() { closed <- sub.Close() }()
+	closed := running.Go(sub.Close)
 
 	_, others := r.subscribe(t, prefetchOf(prefetch))
 
@@ -159,26 +137,15 @@ func TestASingleActiveConsumerHandsOverInOrder(t *testing.T) {
 			t.Parallel()
 
 			r, config, _ := rabbitMQQueue(t, amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 9, "x-single-active-consumer": true})
-			subscribe := func() (*inboxamqp.Subscriber, <-chan *message.Message) {
-				t.Helper()
-
-				sub, err := inboxamqp.NewSubscriber(config, nil, opts...)
-				require.OK(t, err)
-
-				return sub, messagesOf(t, sub, r.topic)
-			}
-
-			active, messages := subscribe()
-			_, next := subscribe()
+			active, messages := r.subscribeAMQP(t, config, opts...)
+			_, next := r.subscribeAMQP(t, config, opts...)
 			all := ids("m", 30)
 			r.publish(all[:29]...)
 
 			require.Await(t, "the first", messages).Ack()
 
 			second := require.Await(t, "the second", messages)
-			closed := make(chan error, 1)
-
-			go func() { closed <- active.Close() }()
+			closed := running.Go(active.Close)
 
 			time.AfterFunc(time.Second/2, func() {
 				r.publish(all[29])
@@ -186,7 +153,7 @@ func TestASingleActiveConsumerHandsOverInOrder(t *testing.T) {
 			})
 			require.OK(t, require.Await(t, "the end of Close", closed))
 
-			requireInOrder(t, next, all[1:])
+			clients.RequireNext(t, next, all[1:]...)
 		})
 	}
 }
@@ -197,17 +164,12 @@ func TestWithNoRequeueOnNackAMessageIsADeadLetterAtOnce(t *testing.T) {
 	r, config, dead := rabbitMQQueue(t, nil)
 	config.Consume.NoRequeueOnNack = true
 
-	sub, err := inboxamqp.NewSubscriber(config, nil, inboxamqp.WithPrefetch(10))
-	require.OK(t, err)
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	sub, messages := r.subscribeAMQP(t, config, inboxamqp.WithPrefetch(10))
 	r.publish("bad", "good", "unfinished")
 
 	held := map[string]*message.Message{}
 
-	for range 3 {
-		msg := require.Await(t, "a message", messages)
+	for _, msg := range clients.Take(t, messages, 3) {
 		held[msg.UUID] = msg
 	}
 
@@ -223,7 +185,7 @@ func TestWithNoRequeueOnNackAMessageIsADeadLetterAtOnce(t *testing.T) {
 func TestTheChannelsQosIsThePrefetch(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r := sharedRoute(t, "rabbitmq")
 	r.publish(ids("m", 50)...)
 
 	for name, test := range map[string]struct {
@@ -239,24 +201,14 @@ func TestTheChannelsQosIsThePrefetch(t *testing.T) {
 		config := rabbitMQConfig(r.addr)
 		config.Consume.Qos.PrefetchCount = test.configured
 
-		sub, err := inboxamqp.NewSubscriber(config, nil, test.opts...)
-		require.OK(t, err)
-
-		_, err = sub.Subscribe(context.Background(), r.topic)
-		require.OK(t, err)
-
-		conn, err := amqp091.Dial(r.addr)
-		require.OK(t, err)
-
-		channel, err := conn.Channel()
-		require.OK(t, err)
+		sub, _ := r.subscribeAMQP(t, config, test.opts...)
+		_, channel := clients.AMQP(t, r.addr)
 		require.Eventually(t, name, func() bool {
 			queue, err := channel.QueueDeclarePassive(r.topic, true, false, false, false, nil)
 			require.OK(t, err)
 
 			return queue.Messages == test.left
 		})
-		require.OK(t, conn.Close())
 		require.OK(t, sub.Close())
 	}
 }
@@ -264,13 +216,12 @@ func TestTheChannelsQosIsThePrefetch(t *testing.T) {
 func TestARabbitMQConfigurationThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r := sharedRoute(t, "rabbitmq")
 	config := rabbitMQConfig(r.addr)
 	config.Queue.Durable = false // but the queue is durable
 
 	sub, err := inboxamqp.NewSubscriber(config, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	_, err = sub.Subscribe(context.Background(), r.topic)
 	require.ErrorNames(t, err, "amqp:", r.topic, "durable")
@@ -280,8 +231,7 @@ func TestARabbitMQConfigurationThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) 
 	sized.Consume.Qos.PrefetchSize = 1 << 20
 
 	other, err := inboxamqp.NewSubscriber(sized, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, other.Close()) })
+	running.CloseLater(t, other, err)
 
 	_, err = other.Subscribe(context.Background(), r.topic)
 	require.ErrorNames(t, err, "amqp:", "Config.Consume.Qos", "1048576")
@@ -289,7 +239,7 @@ func TestARabbitMQConfigurationThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) 
 	_, err = sub.Subscribe(context.Background(), "amq.orders") // RabbitMQ reserves names that begin with amq.
 	require.ErrorNames(t, err, "amqp:", "ACCESS_REFUSED", "amq.orders")
 
-	_, err = inboxamqp.NewSubscriber(rabbitMQConfig("amqp://guest:wrong@"+r.hostPort(t)), nil)
+	_, err = inboxamqp.NewSubscriber(rabbitMQConfig("amqp://guest:wrong@"+hostOf(r.addr)), nil)
 	require.ErrorNames(t, err, "amqp:", "username or password")
 
 	_, err = inboxamqp.NewSubscriber(rabbitMQConfig(r.addr+"nowhere"), nil)
@@ -300,7 +250,7 @@ func TestARabbitMQConfigurationThatDoesNotFitIsAnErrorOfSubscribe(t *testing.T) 
 func TestAConsumerWhoseQueueHasAnotherOneSaysSo(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r := sharedRoute(t, "rabbitmq")
 	log := watermill.NewCaptureLogger()
 
 	subscribe := func(topic string) {
@@ -332,20 +282,15 @@ func TestAConsumerWhoseQueueHasAnotherOneSaysSo(t *testing.T) {
 func TestAnAckAfterAReconnectGoesNowhere(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
-	g := newGate(t, r.hostPort(t))
+	r := sharedRoute(t, "rabbitmq")
+	g := newGate(t, hostOf(r.addr))
 
 	config := rabbitMQConfig("amqp://guest:guest@" + g.addr() + "/")
 	config.Connection.AmqpConfig = &amqp091.Config{Recovery: &amqp091.Recovery{ // the client shall not reconnect, too
 		ReconnectionConfig: &amqp091.ReconnectionConfig{MaxRetryCount: 1, RetryInterval: time.Hour},
 	}}
 
-	sub, err := inboxamqp.NewSubscriber(config, nil, inboxamqp.WithPrefetch(256))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
-
-	messages, err := sub.Subscribe(context.Background(), r.topic)
-	require.OK(t, err)
+	_, messages := r.subscribeAMQP(t, config, inboxamqp.WithPrefetch(256))
 	r.publish("m")
 
 	late := require.Await(t, "a message", messages)
@@ -371,15 +316,12 @@ func TestCredentialsOfTheConfigurationAreGoodForTheNextConnection(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
-			g := newGate(t, r.hostPort(t))
+			r := sharedRoute(t, "rabbitmq")
+			g := newGate(t, hostOf(r.addr))
 			config := rabbitMQConfig("amqp://" + g.addr() + "/")
 			config.Connection.AmqpConfig = &amqp091.Config{SASL: []amqp091.Authentication{credentials}}
 
-			sub, err := inboxamqp.NewSubscriber(config, nil)
-			require.OK(t, err)
-
-			messages := messagesOf(t, sub, r.topic)
+			_, messages := r.subscribeAMQP(t, config)
 
 			g.set(true)
 			g.set(false)
@@ -394,7 +336,7 @@ func TestCredentialsOfTheConfigurationAreGoodForTheNextConnection(t *testing.T) 
 func TestConnectingDoesNotChangeTheClientsProperties(t *testing.T) {
 	t.Parallel()
 
-	config := rabbitMQConfig(address(t, "rabbitmq"))
+	config := rabbitMQConfig(servers.Addr(t, "rabbitmq"))
 	config.Connection.AmqpConfig = &amqp091.Config{Properties: amqp091.Table{"connection_name": "billing"}}
 
 	sub, err := inboxamqp.NewSubscriber(config, nil)
@@ -407,8 +349,8 @@ func TestConnectingDoesNotChangeTheClientsProperties(t *testing.T) {
 func TestSubscriptionsThatEndDoNotConnectAgainOneAfterAnother(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
-	g := newGate(t, r.hostPort(t))
+	r := sharedRoute(t, "rabbitmq")
+	g := newGate(t, hostOf(r.addr))
 	way := newWay(g)
 	config := rabbitMQConfig("amqp://guest:guest@" + g.addr() + "/")
 	config.Connection.AmqpConfig = &amqp091.Config{Dial: way.Dial}
@@ -436,7 +378,7 @@ func TestSubscriptionsThatEndDoNotConnectAgainOneAfterAnother(t *testing.T) {
 func TestAQueueThatIsDeletedIsDeclaredAgain(t *testing.T) {
 	t.Parallel()
 
-	r := newRoute(t, "rabbitmq", address(t, "rabbitmq"))
+	r := sharedRoute(t, "rabbitmq")
 	logger := watermill.NewCaptureLogger()
 	sub, err := inboxamqp.NewSubscriber(rabbitMQConfig(r.addr), logger)
 	require.OK(t, err)
@@ -446,12 +388,7 @@ func TestAQueueThatIsDeletedIsDeclaredAgain(t *testing.T) {
 	r.publish("before")
 	require.Await(t, "a message", messages).Ack()
 
-	conn, err := amqp091.Dial(r.addr)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, conn.Close()) })
-
-	channel, err := conn.Channel()
-	require.OK(t, err)
+	conn, channel := clients.AMQP(t, r.addr)
 
 	_, err = channel.QueueDelete(r.topic, false, false, false)
 	require.OK(t, err)
@@ -469,9 +406,7 @@ func TestAQueueThatIsDeletedIsDeclaredAgain(t *testing.T) {
 
 	r.publish("after")
 
-	msg := require.Await(t, "a message", messages)
-	require.Equal(t, "what comes", msg.UUID, "after")
-	msg.Ack()
+	clients.RequireNext(t, messages, "after")
 
 	logged := logger.Captured()[watermill.ErrorLogLevel]
 	require.Equal(t, "logged errors", len(logged), 1)

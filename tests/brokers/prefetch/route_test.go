@@ -1,7 +1,6 @@
 package prefetch_test
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,9 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // route is a queue on one of the brokers. It has what tests need that are the same for all brokers.
@@ -36,9 +37,15 @@ func on(t *testing.T, brokers []string, test func(t *testing.T, r *route)) {
 	for _, broker := range brokers {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
-			test(t, newRoute(t, broker, address(t, broker)))
+			test(t, sharedRoute(t, broker))
 		})
 	}
+}
+
+func sharedRoute(t testing.TB, broker string) *route {
+	t.Helper()
+
+	return newRoute(t, broker, servers.Addr(t, broker))
 }
 
 func newRoute(t testing.TB, broker, addr string) *route {
@@ -50,7 +57,7 @@ func newRoute(t testing.TB, broker, addr string) *route {
 		return &route{broker, addr, tp.name, func(ids ...string) { tp.publish(0, ids...) }}
 	}
 
-	r := &route{broker: broker, addr: addr, topic: fmt.Sprintf("orders-%d-%d", time.Now().UnixNano(), topics.Add(1))}
+	r := &route{broker: broker, addr: addr, topic: clients.NewName()}
 
 	sub, err := r.subscriber(prefetchOf(1))
 	require.OK(t, err)
@@ -116,6 +123,7 @@ type options struct {
 
 func prefetchOf(n int) options { return options{prefetch: n} }
 
+// keyOf returns "ann" for the message "ann-1".
 func keyOf(msg *message.Message) string {
 	key, _, _ := strings.Cut(msg.UUID, "-")
 
@@ -171,6 +179,26 @@ func (r *route) subscribe(t testing.TB, o options) (message.Subscriber, <-chan *
 	t.Helper()
 
 	sub, err := r.subscriber(o)
+	require.OK(t, err)
+
+	return sub, messagesOf(t, sub, r.topic)
+}
+
+// subscribeNATS is subscribe for a configuration of NATS.
+func (r *route) subscribeNATS(t testing.TB, config wmnats.SubscriberConfig, opts ...nats.SubscriberOption) (*nats.Subscriber, <-chan *message.Message) {
+	t.Helper()
+
+	sub, err := nats.NewSubscriber(config, nil, opts...)
+	require.OK(t, err)
+
+	return sub, messagesOf(t, sub, r.topic)
+}
+
+// subscribeAMQP is subscribe for a configuration of RabbitMQ.
+func (r *route) subscribeAMQP(t testing.TB, config wmamqp.Config, opts ...amqp.SubscriberOption) (*amqp.Subscriber, <-chan *message.Message) {
+	t.Helper()
+
+	sub, err := amqp.NewSubscriber(config, nil, opts...)
 	require.OK(t, err)
 
 	return sub, messagesOf(t, sub, r.topic)

@@ -1,30 +1,13 @@
 package prefetch_test
 
 import (
-	"fmt"
 	"sync/atomic"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
-
-func (p *preset) keyedSubscriber(broker string, logger watermill.LoggerAdapter) (initializingSubscriber, error) {
-	switch name := "billing-" + p.topic; broker {
-	case "kafka":
-		return kafka.NewDurableSubscriber(p.url, name, kafka.WithOrderingKey(keyOf), kafka.WithLogger(logger))
-	case "rabbitmq":
-		return amqp.NewDurableSubscriber(p.url, name, amqp.WithOrderingKey(keyOf), amqp.WithLogger(logger))
-	default:
-		return nats.NewDurableSubscriber(p.url, name, nats.WithOrderingKey(keyOf), nats.WithLogger(logger))
-	}
-}
 
 func TestAFailingKeyThatFillsTheWindowIsReportedOnce(t *testing.T) {
 	t.Parallel()
@@ -35,26 +18,17 @@ func TestAFailingKeyThatFillsTheWindowIsReportedOnce(t *testing.T) {
 
 			p, log, w := directPreset(t, broker), fixture.NewLog(), newWork(t)
 
-			sub, err := p.keyedSubscriber(broker, log)
-			require.OK(t, err)
+			sub := clients.Preset{Broker: broker, URL: p.URL, Key: keyOf, Logger: log}.Subscriber(t, "billing-"+p.topic)
 			require.OK(t, sub.SubscribeInitialize(p.topic))
 
-			for i := range 21 {
-				w.expect(fmt.Sprintf("a-%d", i))
-			}
+			w.expect(ids("a", 21)...)
 
 			w.expect("b-0")
-			require.OK(t, p.publisher(t).Publish(p.topic, keyedMessages(w.ids...)...))
+			require.OK(t, p.Publisher(t).Publish(p.topic, keyedMessages(w.ids...)...))
 
 			var fixed atomic.Bool
 
-			w.start(sub, p.topic, func(msg *message.Message) error {
-				if msg.UUID == "a-0" && !fixed.Load() {
-					return errFails
-				}
-
-				return nil
-			})
+			w.start(sub, p.topic, failUntil(&fixed, "a-0"))
 
 			require.Eventually(t, "the warning", func() bool { return log.Count("prefetch-stalled") > 0 })
 

@@ -50,11 +50,7 @@ func TestStoreThenProcessBehindAPrefetchingSubscriber(t *testing.T) {
 
 			w := newWork(t)
 
-			for i := range each {
-				for k := range keys {
-					w.expect(fmt.Sprintf("k%d-%d", k, i))
-				}
-			}
+			w.expectKeys(keys, each)
 
 			r.publish(w.ids...)
 

@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // suiteOnKafka runs the universal suite. Its messages have 16 types, which are their payloads. If the Pub/Sub promises
@@ -20,7 +21,7 @@ import (
 func suiteOnKafka(t *testing.T, partitions int32, ordered bool, opts ...kafka.SubscriberOption) {
 	t.Helper()
 
-	brokers := []string{address(t, "kafka")}
+	brokers := []string{servers.Addr(t, "kafka")}
 	byType := wmkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
 		return string(msg.Payload), nil
 	})

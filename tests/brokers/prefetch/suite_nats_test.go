@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
 )
 
@@ -21,7 +22,7 @@ import (
 func suiteOnNATS(t *testing.T, ordered bool, opts ...nats.SubscriberOption) {
 	t.Helper()
 
-	url := address(t, "nats")
+	url := servers.Addr(t, "nats")
 
 	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		t.Helper()

@@ -11,12 +11,13 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func suiteOnRabbitMQ(t *testing.T, ordered bool, opts ...amqp.SubscriberOption) {
 	t.Helper()
 
-	uri := address(t, "rabbitmq")
+	uri := servers.Addr(t, "rabbitmq")
 
 	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		t.Helper()

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -34,13 +35,13 @@ type work struct {
 func newWork(t testing.TB, opts ...inbox.Option) *work {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.OpenWithEffects(t, testdb.PQ)
 	db.SetMaxOpenConns(24) // more than there are waiting handlers, each of which has a transaction
 	db.SetMaxIdleConns(8)
 
 	w := newWorkInMemory(t)
 	w.db, w.inbox = db, db.New(t, opts...)
-	w.insert = "INSERT INTO " + db.EffectsTable(t) + " (event) VALUES ($1)"
+	w.insert = db.InsertEffect()
 
 	return w
 }
@@ -58,6 +59,15 @@ func (w *work) expect(ids ...string) {
 	defer w.mu.Unlock()
 
 	w.ids = append(w.ids, ids...)
+}
+
+// expectKeys adds n events of each key, such as k1-0. The keys take turns.
+func (w *work) expectKeys(keys, n int) {
+	for i := range n {
+		for k := range keys {
+			w.expect(fmt.Sprintf("k%d-%d", k, i))
+		}
+	}
 }
 
 func (w *work) isDone(id string) bool {
@@ -177,8 +187,7 @@ func (w *work) remember(next message.HandlerFunc) message.HandlerFunc {
 func (w *work) start(sub message.Subscriber, topic string, behave func(*message.Message) error) (stop func()) {
 	w.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	require.OK(w, err)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	router.AddMiddleware(w.remember)
 
@@ -203,6 +212,17 @@ func (w *work) run(router *message.Router, sub message.Subscriber) (stop func())
 	w.Cleanup(stop)
 
 	return stop
+}
+
+// failUntil is the behaviour of a handler that fails for one event until it is mended.
+func failUntil(mended *atomic.Bool, id string) func(*message.Message) error {
+	return func(msg *message.Message) error {
+		if msg.UUID == id && !mended.Load() {
+			return errFails
+		}
+
+		return nil
+	}
 }
 
 func ids(prefix string, n int) []string { return running.Numbered(prefix+"-%d", n) }
