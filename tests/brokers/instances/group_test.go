@@ -13,16 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestMain(m *testing.M) {
@@ -35,14 +31,12 @@ const defaultPrefetch = 16
 
 // group is a topic, and the instances of the service that consumes it. The topic is also the consumer's name.
 type group struct {
-	t             *testing.T
-	broker, topic string
+	t     *testing.T
+	topic string
 
 	// The settings of the next instance and the next messages.
-	url      string
-	prefetch int
-	keyed    bool
-	payload  []byte
+	preset  clients.Preset
+	payload []byte
 
 	published int
 	seen      sync.Map     // the ids of the handled events
@@ -52,56 +46,23 @@ type group struct {
 func newGroup(t *testing.T, broker string) *group {
 	t.Helper()
 
-	return &group{
-		t: t, broker: broker, topic: "instances-" + watermill.NewShortUUID(),
-		url: servers.Addr(t, broker), prefetch: defaultPrefetch,
-	}
+	preset := clients.PresetOf(t, broker)
+	preset.Prefetch, preset.Logger = defaultPrefetch, running.Log(t)
+
+	return &group{t: t, topic: clients.NewName(), preset: preset}
 }
 
 // keyOf gives each event its own ordering key.
 func keyOf(msg *message.Message) string { return msg.UUID }
 
-func (g *group) newSubscriber() (message.Subscriber, error) {
-	log := running.Log(g.t)
-
-	switch g.broker {
-	case "rabbitmq":
-		opts := []amqp.SubscriberOption{amqp.WithLogger(log), amqp.WithPrefetch(g.prefetch)}
-		if g.keyed {
-			opts = append(opts, amqp.WithOrderingKey(keyOf))
-		}
-
-		return amqp.NewDurableSubscriber(g.url, g.topic, opts...)
-	case "kafka":
-		return kafka.NewDurableSubscriber(g.url, g.topic, kafka.WithLogger(log), kafka.WithPrefetch(g.prefetch))
-	default:
-		opts := []nats.SubscriberOption{nats.WithLogger(log), nats.WithPrefetch(g.prefetch)}
-		if g.keyed {
-			opts = append(opts, nats.WithOrderingKey(keyOf))
-		}
-
-		return nats.NewDurableSubscriber(g.url, g.topic, opts...)
-	}
-}
-
-func (g *group) newPublisher() (message.Publisher, error) {
-	url := servers.Addr(g.t, g.broker)
-
-	switch g.broker {
-	case "rabbitmq":
-		return amqp.NewDurablePublisher(url)
-	case "kafka":
-		return kafka.NewDurablePublisher(url, kafka.WithOrderingKey(keyOf))
-	default:
-		return nats.NewDurablePublisher(url)
-	}
-}
-
 // publish publishes count events, whose ids begin with kind.
 func (g *group) publish(kind string, count int) {
 	g.t.Helper()
 
-	publisher, err := g.newPublisher()
+	direct := clients.PresetOf(g.t, g.preset.Broker)
+	direct.Key = keyOf
+
+	publisher, err := direct.NewPublisher()
 	require.OK(g.t, err)
 
 	for range count {
@@ -148,7 +109,7 @@ type instance struct {
 func (g *group) start(handle handler) *instance {
 	g.t.Helper()
 
-	subscriber, err := g.newSubscriber()
+	subscriber, err := g.preset.NewSubscriber(g.topic)
 	require.OK(g.t, err)
 
 	ctx, cancel := context.WithCancel(context.Background())

@@ -35,8 +35,10 @@ func TestAHungInstance(t *testing.T) {
 			t.Parallel()
 
 			g := newGroup(t, c.broker)
-			g.prefetch = c.prefetch
-			g.keyed = c.keyed
+			g.preset.Prefetch = c.prefetch
+			if c.keyed {
+				g.preset.Key = keyOf
+			}
 
 			sick := g.start(func(ctx context.Context, msg *message.Message) error {
 				if strings.HasPrefix(msg.UUID, "probe") {

@@ -11,8 +11,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -146,16 +148,16 @@ var sharingCases = []struct {
 	}},
 	{name: "a raised prefetch", run: func(g *natsGroup) {
 		g.start(quick).stop()
-		g.prefetch = 128
+		g.preset.Prefetch = 128
 		instances := g.startEqual(3, hung)
 		g.publish("good", 900)
 
 		for _, in := range instances {
-			require.Eventually(g.t, "a full window", func() bool { return int(in.received.Load()) == g.prefetch })
+			require.Eventually(g.t, "a full window", func() bool { return int(in.received.Load()) == g.preset.Prefetch })
 		}
 	}},
 	{name: "a keyed backlog of large messages", mostDeliveries: 400, run: func(g *natsGroup) {
-		g.keyed = true
+		g.preset.Key = keyOf
 		g.payload = make([]byte, 300_000)
 		g.publish("good", 300)
 		g.start(quick)
@@ -195,12 +197,7 @@ func newNATSGroup(t *testing.T) *natsGroup {
 
 	g := newGroup(t, "nats")
 
-	conn, err := natsgo.Connect(g.url, natsgo.Timeout(require.Patience))
-	require.OK(t, err)
-	t.Cleanup(conn.Close)
-
-	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
-	require.OK(t, err)
+	conn, js := clients.NATS(t, g.preset.URL)
 	t.Cleanup(func() { require.OK(t, js.DeleteStream(g.topic)) })
 
 	return &natsGroup{group: g, conn: conn, js: js}
@@ -224,9 +221,9 @@ func (g *natsGroup) logFigures(start time.Time) {
 func (g *natsGroup) setLimit(limit int) {
 	g.t.Helper()
 
-	subscriber, err := g.newSubscriber()
+	subscriber, err := g.preset.NewSubscriber(g.topic)
 	require.OK(g.t, err)
-	require.OK(g.t, subscriber.(message.SubscribeInitializer).SubscribeInitialize(g.topic))
+	require.OK(g.t, subscriber.SubscribeInitialize(g.topic))
 	require.OK(g.t, subscriber.Close())
 
 	config := g.consumer().Config
@@ -303,11 +300,10 @@ func (g *natsGroup) startEqual(count int, handle handler) (instances []*instance
 func (g *natsGroup) startAndVanish() {
 	g.t.Helper()
 
-	line, err := wire.New(strings.TrimPrefix(g.url, "nats://"))
-	require.OK(g.t, err)
-	g.t.Cleanup(func() { require.OK(g.t, line.Close()) })
+	line, err := wire.New(strings.TrimPrefix(g.preset.URL, "nats://"))
+	running.CloseLater(g.t, line, err)
 
-	g.url = "nats://" + line.Addr()
+	g.preset.URL = "nats://" + line.Addr()
 	g.start(quick)
 	line.Hush()
 	g.t.Cleanup(line.Speak)

@@ -7,6 +7,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -25,7 +26,7 @@ func TestAnExtraInstanceReplaysANATSStreamFromATime(t *testing.T) {
 	require.OK(t, err)
 
 	extra, err := nats.NewSubscriber(wmnats.SubscriberConfig{
-		URL:              g.url,
+		URL:              g.preset.URL,
 		Unmarshaler:      nats.Unmarshaler{},
 		QueueGroupPrefix: "replay",
 		JetStream: wmnats.JetStreamConfig{
@@ -33,13 +34,7 @@ func TestAnExtraInstanceReplaysANATSStreamFromATime(t *testing.T) {
 			SubscribeOptions: []natsgo.SubOpt{natsgo.StartTime(lost.Time)},
 		},
 	}, running.Log(t))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, extra.Close()) })
+	running.CloseLater(t, extra, err)
 
-	messages, err := extra.Subscribe(t.Context(), g.topic)
-	require.OK(t, err)
-
-	msg := require.Await(t, "a replayed event", messages)
-	msg.Ack()
-	require.Equal(t, "the first replayed event", msg.UUID, "lost2")
+	clients.RequireNext(t, clients.Subscribe(t, extra, g.topic), "lost2")
 }
