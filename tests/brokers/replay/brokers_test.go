@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/kafka"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -56,12 +57,7 @@ func onEveryBroker(t *testing.T, scenario func(t *testing.T, s *service)) {
 }
 
 func openKafka(t *testing.T, addr, topic string) broker {
-	admin, err := sarama.NewClusterAdmin([]string{addr}, sarama.NewConfig())
-	running.CloseLater(t, admin, err)
-	require.OK(t, admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: 2, ReplicationFactor: 1}, false))
-
-	publisher, err := kafka.NewDurablePublisher(addr)
-	running.CloseLater(t, publisher, err)
+	clients.CreateKafkaTopic(t, topic, 2)
 
 	subscriber := func(group string) (message.Subscriber, error) {
 		quickRebalance := kafka.WithClientConfig(func(c *sarama.Config) { c.Consumer.Group.Heartbeat.Interval = 200 * time.Millisecond })
@@ -86,7 +82,7 @@ func openKafka(t *testing.T, addr, topic string) broker {
 		}
 	}
 
-	return broker{publisher, subscriber, rewind}
+	return broker{clients.PresetOf(t, "kafka").Publisher(t), subscriber, rewind}
 }
 
 func openPreset(t *testing.T, addr, topic string, opts ...nats.SubscriberOption) broker {
@@ -120,17 +116,9 @@ func openWatermill(t *testing.T, addr, topic string) broker {
 
 // openStream returns a broker without a subscriber. Its rewind makes the same requests as the page's commands.
 func openStream(t *testing.T, addr, topic, durable string) (broker, natsgo.JetStreamContext) {
-	conn, err := natsgo.Connect(addr, watermillnats.Patiently...)
+	_, js := clients.NATS(t, addr)
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
 	require.OK(t, err)
-	t.Cleanup(conn.Close)
-
-	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
-	require.OK(t, err)
-	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic, Subjects: []string{topic}})
-	require.OK(t, err)
-
-	publisher, err := nats.NewDurablePublisher(addr)
-	running.CloseLater(t, publisher, err)
 
 	rewind := func(to string) {
 		old, err := js.ConsumerInfo(topic, durable)
@@ -150,7 +138,7 @@ func openStream(t *testing.T, addr, topic, durable string) (broker, natsgo.JetSt
 		require.OK(t, err)
 	}
 
-	return broker{publisher: publisher, rewind: rewind}, js
+	return broker{publisher: clients.PresetOf(t, "nats").Publisher(t), rewind: rewind}, js
 }
 
 // firstSequence does what `nats subscribe --since` does.
