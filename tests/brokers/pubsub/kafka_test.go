@@ -10,6 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
 
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -18,15 +20,13 @@ func kafkaGroups(t *testing.T, m mode) pubSub {
 	t.Helper()
 
 	in := m.start(t)
-	brokers := []string{address(t, "kafka")}
+	brokers := []string{servers.Addr(t, "kafka")}
 
 	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		t.Helper()
 
 		pub, err := kafka.NewPublisher(kafka.PublisherConfig{Brokers: brokers, Marshaler: kafka.DefaultMarshaler{}}, watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		config := kafka.DefaultSaramaSubscriberConfig()
 		config.Consumer.Offsets.Initial = sarama.OffsetOldest
@@ -41,9 +41,7 @@ func kafkaGroups(t *testing.T, m mode) pubSub {
 			InitializeTopicDetails:      &sarama.TopicDetail{NumPartitions: 8, ReplicationFactor: 1},
 			WaitForTopicCreationTimeout: time.Minute, // the suite creates dozens at once
 		}, watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return connected(t, pub, in(t, sub, group))
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
 )
 
@@ -18,7 +20,7 @@ func natsJetStream(t *testing.T, m mode) pubSub {
 	t.Helper()
 
 	in := m.start(t)
-	url := address(t, "nats")
+	url := servers.Addr(t, "nats")
 
 	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		t.Helper()
@@ -30,9 +32,7 @@ func natsJetStream(t *testing.T, m mode) pubSub {
 		}
 
 		pub, err := watermillnats.NewPublisher(nats.PublisherConfig{URL: url, JetStream: config}, watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		subscribers := 1
 		if group != "" {
@@ -45,9 +45,7 @@ func natsJetStream(t *testing.T, m mode) pubSub {
 			SubscribersCount: subscribers,
 			JetStream:        config,
 		}, watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return connected(t, pub, in(t, sub, group))
 	}

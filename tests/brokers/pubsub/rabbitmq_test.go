@@ -8,6 +8,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
 
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -15,21 +17,17 @@ func rabbitMQ(t *testing.T, m mode) pubSub {
 	t.Helper()
 
 	in := m.start(t)
-	uri := address(t, "rabbitmq")
+	uri := servers.Addr(t, "rabbitmq")
 
 	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
 		t.Helper()
 
 		pub, err := amqp.NewPublisher(amqp.NewDurablePubSubConfig(uri, nil), watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		sub, err := amqp.NewSubscriber(
 			amqp.NewDurablePubSubConfig(uri, amqp.GenerateQueueNameTopicNameWithSuffix(group)), watermill.NopLogger{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return connected(t, pub, in(t, sub, group))
 	}

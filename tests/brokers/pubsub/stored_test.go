@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -62,9 +63,7 @@ func startStored(t *testing.T, engine testdb.Engine, opts ...inbox.SubscriberOpt
 		}
 
 		s, err := ib.Subscriber(consumer, sub, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
 
 		return s
 	}

@@ -13,24 +13,12 @@ import (
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestMain(m *testing.M) {
 	running.SetParallel(4)
 	goleak.VerifyTestMain(leaks.Patient(m, leaks.OfBrokerClients()...), leaks.OfBrokerClients()...)
-}
-
-func address(t *testing.T, server string) string {
-	t.Helper()
-
-	addr, err := servers.FromEnv(server)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return addr
 }
 
 // database returns a database for one run of the suite, which may run all of its tests at once, with 50 subscribers in
