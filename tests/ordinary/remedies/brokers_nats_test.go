@@ -59,14 +59,13 @@ func restartOnNATS(t *testing.T, s *shop) string {
 		}, watermill.NopLogger{})
 		require.OK(t, err)
 
-		in.isOrdinary = s.isOrdinary
 		in.open()
 		in.router.AddConsumerHandler("billing", topic, sub, func(msg *message.Message) error {
 			if numberOf(msg) >= stopsAt {
 				<-msg.Context().Done()
 			}
 
-			applied, err := guideNumber(msg.Context(), in, "SELECT count(*) FROM "+s.db.Table("effects"))
+			applied, err := in.countEffects(msg.Context())
 			if err != nil {
 				return err
 			}
@@ -82,7 +81,7 @@ func restartOnNATS(t *testing.T, s *shop) string {
 		}
 	}
 
-	stop := start(newShop(t, s.db, s.follows), 2)
+	stop := start(s.newInstance(), 2)
 	s.db.AwaitEffects(t, "0 after 0", "1 after 1")
 	stop()
 

@@ -85,7 +85,7 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 	var refused atomic.Bool
 
 	limit := rateLimit{burst: 10, perSecond: providerRate}
-	fleet := [instances]*shop{s, newShop(t, s.db, s.follows)}
+	fleet := [instances]*shop{s, s.newInstance()}
 
 	for _, instance := range fleet {
 		instance.openForSlowHandler()
@@ -107,10 +107,7 @@ func mailUnderARateLimit(t *testing.T, s *shop) string {
 		instance.run()
 	}
 
-	for number := range backlog {
-		s.deliver(newOrder(number))
-	}
-
+	s.deliverInTurn(newOrders(backlog)...)
 	require.OK(t, s.ib.Resume(t.Context(), "billing"))
 	s.db.AwaitEmptyQueue(t)
 
@@ -150,7 +147,7 @@ func mailThroughAFailover(t *testing.T, s *shop) string {
 
 	plugIn, end := require.Await(t, "the call", away), time.After(failover)
 
-	start(newShop(t, s.db, s.follows))
+	start(s.newInstance())
 
 	if s.follows {
 		<-end
@@ -212,7 +209,6 @@ func (l loadAndSave) run(t *testing.T, s *shop) string {
 		return err
 	}
 
-	s.db.Exec(t, "ALTER TABLE "+accounts+" ADD version int DEFAULT 0")
 	s.openForSlowHandler()
 	s.addSlowHandler(func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return count(msg.Context(), tx) })

@@ -53,7 +53,7 @@ func chargeBesideAHungCall(t *testing.T, s *shop, call func(context.Context) err
 	require.ErrorIs(t, call(t.Context()), context.DeadlineExceeded) // without the inbox, the client gives up by itself
 
 	s.openForASlowCall()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		ctx := msg.Context()
 
 		if s.follows {
@@ -67,7 +67,6 @@ func chargeBesideAHungCall(t *testing.T, s *shop, call func(context.Context) err
 
 		return s.charge(msg)
 	})
-	s.run()
 	s.deliverOnce(newOrder(0))
 
 	return fmt.Sprint(s.db.Effects(t))
@@ -98,12 +97,7 @@ func hungGORM(t *testing.T) func(context.Context) error {
 	other := testdb.OpenWithEffects(t, testdb.PGX)
 	orm := openGORM(t, other.Engine, other.DB, &gorm.Config{DefaultContextTimeout: clientTimeout})
 
-	lock, err := other.BeginTx(context.WithoutCancel(t.Context()), nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, lock.Rollback()) })
-
-	_, err = lock.ExecContext(t.Context(), "LOCK TABLE "+other.Table("effects"))
-	require.OK(t, err)
+	other.Hold(t, "LOCK TABLE "+other.Table("effects"))
 
 	return func(ctx context.Context) error {
 		return orm.WithContext(ctx).Exec("DELETE FROM " + other.Table("effects")).Error

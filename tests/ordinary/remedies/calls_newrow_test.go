@@ -79,19 +79,17 @@ func (l invoiceLink) run(t *testing.T, s *shop) string {
 	}
 
 	invoiced := running.NewBroker()
-	stored, err := s.ib.Subscriber("mailer", invoiced)
-	require.OK(t, err)
-
+	stored := s.subscriber("mailer", invoiced)
 	s.router.AddConsumerHandler("mailer", "invoiced", stored, func(msg *message.Message) error { return mail(msg.Context(), msg.Payload) })
 	s.run()
 	s.deliver(newOrder(0))
 	s.db.AwaitEmptyQueue(t)
 
 	if s.follows {
-		require.Eventually(t, "the event", func() bool { return s.broker.distinct("invoiced") > 0 })
+		require.Eventually(t, "the event", func() bool { return s.broker.Distinct("invoiced") > 0 })
 	}
 
-	for _, msg := range s.broker.messages("invoiced") {
+	for _, msg := range s.broker.On("invoiced") {
 		invoiced.Deliver(t, msg.Copy())
 	}
 

@@ -21,7 +21,7 @@ func TestCallsUnderSubscriber(t *testing.T) {
 
 	followInBothWirings(t, []remedy{{
 		name:     "Subscriber for any call on SQLite",
-		sections: []string{"docs/getting-started.md#choose-the-handlers"},
+		sections: []string{"docs/getting-started.md#choose-the-handlers", "docs/sqlite.md#sqlite"},
 		engines:  []testdb.Engine{testdb.SQLite},
 		run:      func(t *testing.T, s *shop) string { return sqliteRemedy{subscriber: s.follows}.run(t, s) },
 		problem:  "the request is locked out",
@@ -60,26 +60,23 @@ func TestCallsUnderSubscriber(t *testing.T) {
 	}})
 }
 
-// handleOneStoredOrder runs calls under Subscriber, and then writes the order in InTx.
+// handleOneStoredOrder opens the service, runs calls under Subscriber, and then writes the order in InTx.
 func (s *shop) handleOneStoredOrder(calls func(ctx context.Context) error) {
 	s.t.Helper()
+	s.openForSlowHandler()
 
 	opts := []inbox.SubscriberOption{inbox.WithMaxAttempts(5), inbox.WithBackoff(time.Millisecond, time.Millisecond)}
 	if !s.isOrdinary {
 		opts = append(opts, inbox.WithPoisonQueue(s.events, "poison"))
 	}
 
-	stored, err := s.ib.Subscriber("billing", s.source, opts...)
-	require.OK(s.t, err)
-
-	s.router.AddConsumerHandler("billing", "orders", stored, func(msg *message.Message) error {
+	s.startStoredBilling(func(msg *message.Message) error {
 		if err := calls(msg.Context()); err != nil {
 			return err
 		}
 
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
-	})
-	s.run()
+	}, opts...)
 	s.deliver(newOrder(0))
 	require.Eventually(s.t, "the event's end", func() bool { return len(s.db.Effects(s.t))+len(testdb.Dead(s.t, s.ib)) > 0 })
 }
@@ -106,7 +103,6 @@ func mailAndPush(t *testing.T, s *shop) string {
 		return nil
 	}
 
-	s.openForSlowHandler()
 	s.handleOneStoredOrder(func(ctx context.Context) error {
 		attempt := attempts.Add(1)
 
@@ -136,7 +132,6 @@ func pollUntilReady(t *testing.T, s *shop) string {
 		return []byte("ready"), nil
 	}
 
-	s.openForSlowHandler()
 	s.handleOneStoredOrder(func(ctx context.Context) (err error) {
 		var status []byte
 
@@ -161,7 +156,6 @@ func pushWhileOnceFails(t *testing.T, s *shop) string {
 	var pushes, attempts atomic.Int32
 
 	s.expected = []string{"poll-failed"}
-	s.openForSlowHandler()
 	s.handleOneStoredOrder(func(ctx context.Context) error {
 		if attempts.Add(1) == 1 {
 			defer s.fillThePool()()
@@ -207,7 +201,6 @@ func (s *shop) fillThePool() (release func()) {
 func pushToARefusedDevice(t *testing.T, s *shop) string {
 	var pushes atomic.Int32
 
-	s.openForSlowHandler()
 	s.handleOneStoredOrder(func(ctx context.Context) error {
 		_, err := inbox.Once(ctx, "push", func(context.Context) ([]byte, error) {
 			pushes.Add(1)

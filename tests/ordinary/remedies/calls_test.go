@@ -141,14 +141,13 @@ func chargeThroughAnOutage(_ *testing.T, s *shop) string {
 	var isDown, calledInOutage atomic.Bool
 
 	s.openUnlessCareless()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if isDown.Load() {
 			calledInOutage.Store(true)
 		}
 
 		return s.charge(msg)
 	})
-	s.run()
 
 	order := newOrder(0)
 	s.deliver(order)
@@ -172,12 +171,11 @@ func remindThreeTimes(_ *testing.T, s *shop) string {
 	var pushes atomic.Int32
 
 	s.openUnlessCareless()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(*message.Message) error {
+	s.startCalm(func(*message.Message) error {
 		pushes.Add(1)
 
 		return nil
 	})
-	s.run()
 
 	for number := range wave {
 		order := newOrder(number)
@@ -191,13 +189,12 @@ func remindUnderCutConnections(t *testing.T, s *shop) string {
 	var push provider
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		push.send(s.idempotencyKey(msg))
 		s.outage.begin()
 
 		return s.charge(msg)
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	calls, reminders := push.counts()
@@ -237,7 +234,7 @@ func mailInAShutdown(t *testing.T, s *shop) string {
 	defer shutDown()
 
 	s.openImpatiently()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		_, err := inbox.Once(msg.Context(), "mail", func(ctx context.Context) ([]byte, error) {
 			if mail.send(s.idempotencyKey(msg)) == 1 {
 				shutDown()
@@ -252,13 +249,9 @@ func mailInAShutdown(t *testing.T, s *shop) string {
 
 		return s.charge(msg)
 	})
-	s.run()
 
 	order := newOrder(0)
-	interrupted := order.Copy()
-	interrupted.SetContext(subscription)
-
-	s.source <- interrupted
+	interrupted := s.send(subscription, order)
 
 	require.Await(t, "the nack", interrupted.Nacked())
 	s.deliver(order)
@@ -276,7 +269,7 @@ func chargeForTheLastSeat(t *testing.T, s *shop) string {
 	s.db.Exec(t, "INSERT INTO "+seats+" VALUES (1, 1)")
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if !s.follows {
 			charges.Add(1)
 		}
@@ -293,7 +286,6 @@ func chargeForTheLastSeat(t *testing.T, s *shop) string {
 
 		return err
 	})
-	s.run()
 	s.deliver(newOrder(0), newOrder(1), newOrder(2), newOrder(3))
 
 	return fmt.Sprint(charges.Load(), " charges for one seat")
@@ -301,7 +293,7 @@ func chargeForTheLastSeat(t *testing.T, s *shop) string {
 
 func pushInAnErrgroup(t *testing.T, s *shop) string {
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		pushes, ctx := errgroup.WithContext(msg.Context())
 		pushes.Go(func() error { return errors.New("the device is refused") })
 
@@ -315,7 +307,6 @@ func pushInAnErrgroup(t *testing.T, s *shop) string {
 
 		return s.charge(msg)
 	})
-	s.run()
 	s.deliverOnce(newOrder(0))
 
 	return fmt.Sprint(s.db.Effects(t))
@@ -334,17 +325,16 @@ func callAServiceThatReadsTheRow(t *testing.T, s *shop) string {
 
 	s.open()
 	s.router.AddConsumerHandler("notifying", "charged", charged, call)
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if !s.follows {
 			return errors.Join(s.charge(msg), call(msg))
 		}
 
 		return errors.Join(s.charge(msg), s.events.Publish("charged", message.NewMessageWithContext(msg.Context(), "charged", nil)))
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
-	for _, msg := range s.broker.messages("charged") {
+	for _, msg := range s.broker.On("charged") {
 		charged.Deliver(t, msg.Copy())
 	}
 
@@ -352,16 +342,10 @@ func callAServiceThatReadsTheRow(t *testing.T, s *shop) string {
 }
 
 func chargeABurstOnASmallPool(t *testing.T, s *shop) string {
-	burst := make([]*message.Message, 200)
-	for i := range burst {
-		burst[i] = newOrder(i)
-	}
-
 	s.pool.SetMaxOpenConns(4)
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
-	s.run()
-	s.source.Deliver(t, burst...)
+	s.startCalm(s.charge)
+	s.source.Deliver(t, newOrders(200)...)
 
 	return s.summary()
 }

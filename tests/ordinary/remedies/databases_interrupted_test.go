@@ -52,8 +52,7 @@ func copyAFrozenDatabase(t *testing.T, server *shop) string {
 	s := newShop(t, db, server.follows)
 	s.isOrdinary = server.isOrdinary
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
-	stop := s.run()
+	stop := s.startCalm(s.charge)
 	s.deliver(newOrder(0))
 
 	alter := "ALTER DATABASE " + server.db.Schema
@@ -89,18 +88,13 @@ func loseAConnection(s *shop, lose func(ctx context.Context, cancelDelivery func
 
 	s.openImpatiently()
 	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.ib.Middleware}
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		lose(msg.Context(), cancel)
 
 		return s.charge(msg)
 	})
-	s.run()
 
-	order := newOrder(0)
-	order.SetContext(delivery)
-	s.source <- order
-
-	answer := answerTo(order)
+	answer := answerTo(s.send(delivery, newOrder(0)))
 
 	return answer + ", " + s.summary()
 }

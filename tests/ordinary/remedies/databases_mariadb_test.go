@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -131,7 +132,7 @@ func (way unlockedRead) runRequest(t *testing.T, s *shop, query string, request 
 		}
 	})
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) (err error) {
+	s.startCalm(func(msg *message.Message) (err error) {
 		ctx, readCtx := msg.Context(), msg.Context()
 		if s.follows && way == withoutTx {
 			readCtx = inbox.WithoutTx(ctx)
@@ -158,14 +159,13 @@ func (way unlockedRead) runRequest(t *testing.T, s *shop, query string, request 
 
 		return err
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
-	order, answer := newOrder(1), make(chan error, 1)
+	order := newOrder(1)
 	s.source <- order
 	require.Await(t, "the handler's read", hasRead)
 
-	go func() { answer <- request(t.Context()) }()
+	answer := running.Go(func() error { return request(t.Context()) })
 
 	if s.follows {
 		require.Eventually(t, "the request has ended", func() bool { return len(answer) > 0 })

@@ -17,6 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -82,7 +83,7 @@ func (r outboxRace) run(t *testing.T, s *shop) string {
 	}
 
 	change := func(ctx context.Context, version int, beforeLock func() error) error {
-		return inRepository(ctx, s, func(tx *sql.Tx) error {
+		return s.inLayersTx(ctx, nil, func(tx *sql.Tx) error {
 			publish := func() error { return publishVersion(ctx, tx, outbox.publisher, "0", version) }
 			lock := func() error {
 				_, err := tx.ExecContext(ctx, statement)
@@ -106,15 +107,11 @@ func (r outboxRace) run(t *testing.T, s *shop) string {
 	}
 
 	request := sync.OnceValue(func() error {
-		ended := make(chan error)
-		go func() { ended <- change(t.Context(), 1, func() error { return nil }) }()
-
-		return <-ended
+		return <-running.Go(func() error { return change(t.Context(), 1, func() error { return nil }) })
 	})
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		return change(msg.Context(), 2, request)
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint(awaitVersions(t, s, "0", 2))
@@ -138,7 +135,7 @@ func TestTheOutboxsTriggerKeepsTheOrderAndSkipsNothing(t *testing.T) {
 			db.Exec(t, "ALTER TABLE "+db.Table("outbox")+" ADD writer xid8 DEFAULT pg_current_xact_id()")
 			readOutboxEagerly(t, s, outbox)
 
-			s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+			s.startCalm(func(msg *message.Message) error {
 				tx, _ := inbox.TxFromContext(msg.Context())
 				account := msg.Metadata.Get("account")
 
@@ -153,22 +150,16 @@ func TestTheOutboxsTriggerKeepsTheOrderAndSkipsNothing(t *testing.T) {
 
 				return s.failOnce(msg)
 			})
-			s.run()
 
 			for range waves {
-				all := make([]*message.Message, orders)
-				for i := range all {
-					all[i] = newOrder(i)
-				}
-
-				s.deliver(all...)
+				s.deliver(newOrders(orders)...)
 			}
 
 			// Another test's open transaction can keep the subscriber too far behind to skip a row. So also check the
 			// reason why it cannot: it reads only below the ids of all open transactions.
 			lowered := db.Int(t, "SELECT count(*) FROM "+db.Table("outbox")+" WHERE transaction_id < writer")
 			require.Equal(t, "rows below their writer's id", lowered, 0)
-			require.Eventually(t, "every row is read", func() bool { return s.broker.distinct("read") == waves*orders })
+			require.Eventually(t, "every row is read", func() bool { return s.broker.Distinct("read") == waves*orders })
 
 			for account := range 2 {
 				versions := awaitVersions(t, s, strconv.Itoa(account), waves*orders/2)
@@ -194,7 +185,7 @@ func readOutboxEagerly(t *testing.T, s *shop, o sqlOutbox) {
 
 	reader.Go(func() {
 		for msg := range rows {
-			s.broker.add("read", msg.Copy())
+			_ = s.broker.Publish("read", msg) // this broker rejects nothing
 			msg.Ack()
 		}
 	})
@@ -208,13 +199,20 @@ func readOutboxEagerly(t *testing.T, s *shop, o sqlOutbox) {
 func addOrderTrigger(t *testing.T, s *shop) {
 	t.Helper()
 
+	inSchema := strings.NewReplacer("watermill_outbox", s.db.Table("outbox"), "keep_order()", s.db.Table("keep_order")+"()")
+	s.db.Exec(t, inSchema.Replace(outboxSQLOf(t, "The order of an outbox")))
+}
+
+// outboxSQLOf returns the first SQL under a heading of docs/watermill-sql.md.
+func outboxSQLOf(t *testing.T, heading string) string {
+	t.Helper()
+
 	page, err := os.ReadFile("../../../docs/watermill-sql.md")
 	require.OK(t, err)
 
-	_, section, _ := strings.Cut(string(page), "# The order of an outbox\n")
-	_, trigger, _ := strings.Cut(section, "```sql\n")
-	trigger, _, _ = strings.Cut(trigger, "```")
+	_, section, _ := strings.Cut(string(page), "# "+heading+"\n")
+	_, code, _ := strings.Cut(section, "```sql\n")
+	code, _, _ = strings.Cut(code, "```")
 
-	inSchema := strings.NewReplacer("watermill_outbox", s.db.Table("outbox"), "keep_order()", s.db.Table("keep_order")+"()")
-	s.db.Exec(t, inSchema.Replace(trigger))
+	return code
 }

@@ -150,5 +150,5 @@ func layersBatch(_ *testing.T, s *shop) string {
 	}))
 	s.day()
 
-	return fmt.Sprintf("%s, %d invoices", s.summary(), s.broker.distinct("invoices"))
+	return fmt.Sprintf("%s, %d invoices", s.summary(), s.broker.Distinct("invoices"))
 }

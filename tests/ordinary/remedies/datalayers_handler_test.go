@@ -92,7 +92,7 @@ func layersOptionalWrite(_ *testing.T, s *shop) string {
 
 	return s.runLayersDay(func(ctx context.Context, order string) error {
 		openAccount := func(tx *sql.Tx) error {
-			_, err := tx.ExecContext(ctx, "INSERT INTO "+accounts+" VALUES (1, 0)")
+			_, err := tx.ExecContext(ctx, "INSERT INTO "+accounts+" (id, balance) VALUES (1, 0)")
 
 			return err
 		}
@@ -178,9 +178,7 @@ func layersRole(t *testing.T, s *shop) string {
 			return nil
 		}
 
-		_, err := s.repo.ExecContext(ctx, "SET LOCAL ROLE "+former)
-
-		return err
+		return s.exec(ctx, "SET LOCAL ROLE "+former)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -68,7 +69,6 @@ func newBank(s *shop, opts ...inbox.Option) *bank {
 	s.t.Helper()
 
 	accounts := s.createLayersAccounts()
-	s.db.Exec(s.t, "ALTER TABLE "+accounts+" ADD version int DEFAULT 0")
 
 	opts = append(opts, inbox.WithLogger(s.log), fixture.Consumer("billing"), fixture.Source("orders"))
 	s.ib = s.pool.NewUnmigrated(s.t, opts...)
@@ -136,13 +136,11 @@ func (b *bank) overlap(rival func(pause func()) error) string {
 		<-held.Done()
 	})
 
-	handled := make(chan error, 1)
-	go func() { handled <- b.serveEvent(pause) }()
+	handled := running.Go(func() error { return b.serveEvent(pause) })
 
 	require.Await(t, "the handler's first statement", paused)
 
-	served := make(chan error, 1)
-	go func() { served <- rival(func() {}) }()
+	served := running.Go(func() error { return rival(func() {}) })
 
 	b.shop.db.AwaitLock(t, "UPDATE "+b.accounts+"%")
 	release()

@@ -95,10 +95,8 @@ func TestDataLayers(t *testing.T) {
 // runLayersDay runs a day with a handler, and returns its summary.
 func (s *shop) runLayersDay(handle func(ctx context.Context, order string) error) string {
 	s.t.Helper()
-	s.start(func(msg *message.Message) error { return handle(msg.Context(), string(msg.Payload)) })
-	s.day()
 
-	return s.summary()
+	return s.runDay(func(msg *message.Message) error { return handle(msg.Context(), string(msg.Payload)) })
 }
 
 // createLayersAccounts returns the name of a new table with the accounts 1 and 2.
@@ -106,8 +104,8 @@ func (s *shop) createLayersAccounts() string {
 	s.t.Helper()
 
 	table := s.db.Table("accounts")
-	s.db.Exec(s.t, "CREATE TABLE "+table+" (id int PRIMARY KEY, balance int)")
-	s.db.Exec(s.t, "INSERT INTO "+table+" VALUES (1, 0), (2, 0)")
+	s.db.Exec(s.t, "CREATE TABLE "+table+" (id int PRIMARY KEY, balance int, version int DEFAULT 0)")
+	s.db.Exec(s.t, "INSERT INTO "+table+" (id, balance) VALUES (1, 0), (2, 0)")
 
 	return table
 }
@@ -225,7 +223,7 @@ func layersSQLPublisher(t *testing.T, s *shop) string {
 		return publisher.Publish("invoices", invoice)
 	})
 
-	return fmt.Sprint("one invoice each: ", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("invoices")) == orders)
+	return fmt.Sprint("one invoice each: ", s.db.Count(t, "invoices") == orders)
 }
 
 func layersAudit(t *testing.T, s *shop) string {
@@ -347,11 +345,7 @@ func layersRowLock(t *testing.T, s *shop, opts ...inbox.Option) string {
 
 func layersIsolation(_ *testing.T, s *shop) string {
 	strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
-	if s.follows {
-		s.open(inbox.WithConsumerTxOptions("billing", strict))
-	} else {
-		s.open()
-	}
+	s.open(s.ifFollowing(inbox.WithConsumerTxOptions("billing", strict))...)
 
 	return s.runLayersDay(func(ctx context.Context, order string) error {
 		return s.inLayersTx(ctx, strict, func(tx *sql.Tx) error { return s.pool.WriteEffect(ctx, tx, order) })
@@ -372,7 +366,7 @@ func layersMutexDeadlock(t *testing.T, s *shop) string {
 		requestErr error
 	)
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if _, err := s.repo.ExecContext(msg.Context(), "UPDATE "+accounts+" SET balance = balance + 1"); err != nil {
 			return err
 		}
@@ -390,10 +384,9 @@ func layersMutexDeadlock(t *testing.T, s *shop) string {
 
 		return requestErr
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
-	return fmt.Sprintf("balances %v, %d poisoned", s.db.Lines(t, "SELECT balance FROM "+accounts), s.broker.distinct("poison"))
+	return fmt.Sprintf("balances %v, %d poisoned", s.db.Lines(t, "SELECT balance FROM "+accounts), s.broker.Distinct("poison"))
 }
 
 func layersSlowHandler(t *testing.T, s *shop) string {

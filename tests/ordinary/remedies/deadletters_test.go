@@ -27,10 +27,8 @@ func TestDeadLetters(t *testing.T) {
 		sections: []string{"docs/dead-letters.md#give-up-on-an-event"},
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
-			s.start(s.refusingOrderZero(func(context.Context) error { return inbox.ErrSkip }))
-			s.day()
 
-			return s.summary()
+			return s.runDay(s.refusingOrderZero(func(context.Context) error { return inbox.ErrSkip }))
 		},
 		want: "7 effects, 0 repeated, 0 poisoned",
 	}, {
@@ -70,7 +68,7 @@ func TestDeadLetters(t *testing.T) {
 			}))
 			s.day()
 			fixed.Store(true)
-			s.deliver(s.broker.messages("poison")...)
+			s.deliver(s.broker.On("poison")...)
 
 			return fmt.Sprintf("retried: %t, %s", calls.Load() > 6, s.summary())
 		},
@@ -91,11 +89,10 @@ func TestDeadLetters(t *testing.T) {
 			})
 			require.Equal(t, "attempts", letter.Attempts, 5)
 			fixed.Store(true)
-			s.deliver(s.broker.messages("poison")...)
+			s.deliver(s.broker.On("poison")...)
 			require.Equal(t, "effects after Watermill's requeuer", s.db.Effects(t)["0"], 0)
 
-			_, err := s.ib.Requeue(t.Context(), letter.Key)
-			require.OK(t, err)
+			s.requeue(letter.Key)
 
 			return s.summaryAfterRetries()
 		},
@@ -107,8 +104,7 @@ func TestDeadLetters(t *testing.T) {
 			letter := s.dayWithDeadLetter(rejectOrderZero)
 			require.Equal(t, "attempts", letter.Attempts, 1)
 
-			_, err := s.ib.Discard(t.Context(), letter.Key)
-			require.OK(t, err)
+			s.discard(letter.Key)
 			s.deliver(letter.Message)
 
 			return s.summaryAfterRetries()
@@ -185,15 +181,7 @@ func TestDeadLetters(t *testing.T) {
 		name:     "wrapping the handler in a middleware that writes",
 		sections: []string{"docs/dead-letters.md#let-the-inbox-retry"},
 		run: func(_ *testing.T, s *shop) string {
-			audit := func(h message.HandlerFunc) message.HandlerFunc {
-				return func(msg *message.Message) ([]*message.Message, error) {
-					if err := s.charge(msg); err != nil {
-						return nil, err
-					}
-
-					return h(msg)
-				}
-			}
+			audit := running.Before(s.charge)
 
 			s.open()
 			s.skipRetryingMiddlewares()
@@ -369,8 +357,7 @@ func retryUntilALaterOrder(t *testing.T, s *shop) string {
 		}
 	}}
 
-	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.charge, s.retryOptions(inbox.WithConcurrency(16))...)
-	require.OK(t, err)
+	s.addRetried(s.charge, s.retryOptions(inbox.WithConcurrency(16))...)
 	s.expected = []string{"overtaken"}
 	s.run()
 
@@ -409,17 +396,14 @@ func (s *shop) dayWithDeadLetter(refuse func(context.Context) error, opts ...inb
 		opts = append(opts, inbox.WithoutOrder())
 	}
 
-	all := make([]*message.Message, orders)
-	for i := range all {
-		all[i] = newOrder(i)
-	}
+	all := newOrders(orders)
 
 	s.expected = deadLetterLines
 	s.open()
 	s.startRetried(s.refusingOrderZero(refuse), opts...)
 	s.deliver(all[:wave]...)
 	letter := testdb.AwaitDead(s.t, s.ib, 1)[0]
-	require.Eventually(s.t, "the poison copy", func() bool { return s.broker.distinct("poison") == 1 })
+	require.Eventually(s.t, "the poison copy", func() bool { return s.broker.Distinct("poison") == 1 })
 	s.outage.begin()
 	s.deliver(all[wave:]...)
 	s.outage.await()
@@ -438,11 +422,8 @@ func (s *shop) addRetriedBilling(h message.NoPublishHandlerFunc) *message.Handle
 	s.t.Helper()
 
 	opts := s.retryOptions(inbox.WithoutOrder(), inbox.WithHandlerTimeout(require.Patience))
-	opts = append(opts, inbox.WithLease(shortRemedyLease))
-	handler, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(h), opts...)
-	require.OK(s.t, err)
 
-	return handler
+	return s.addRetried(s.troubled(h), opts...)
 }
 
 // addPlainNeighbour adds a handler that relies on the router's middlewares, and returns its source.
@@ -463,4 +444,25 @@ func (s *shop) summaryAfterRetries() string {
 	s.db.AwaitEmptyQueue(s.t)
 
 	return s.summary()
+}
+
+func (s *shop) requeue(key inbox.Key) {
+	s.t.Helper()
+
+	_, err := s.ib.Requeue(s.t.Context(), key)
+	require.OK(s.t, err)
+}
+
+func (s *shop) discard(key inbox.Key) {
+	s.t.Helper()
+
+	_, err := s.ib.Discard(s.t.Context(), key)
+	require.OK(s.t, err)
+}
+
+func (s *shop) forgetBillingOf(order *message.Message) {
+	s.t.Helper()
+
+	_, err := s.ib.Forget(s.t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: order.UUID})
+	require.OK(s.t, err)
 }

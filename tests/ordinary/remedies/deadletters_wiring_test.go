@@ -46,15 +46,8 @@ func TestDeadLettersWiring(t *testing.T) {
 func rejectInAProcessor(t *testing.T, s *shop) string {
 	s.open()
 
-	config := cqrs.EventProcessorConfig{
-		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) {
-			return "orders", nil
-		},
-		SubscriberConstructor: func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-			return s.source, nil
-		},
-		Marshaler: cqrs.JSONMarshaler{GenerateName: func(any) string { return "OrderPlaced" }},
-	}
+	config := s.processorConfig()
+	config.AckOnUnknownEvent = false
 
 	processor, err := cqrs.NewEventProcessorWithConfig(s.router, config)
 	if s.follows {
@@ -64,7 +57,7 @@ func rejectInAProcessor(t *testing.T, s *shop) string {
 	require.OK(t, err)
 
 	charge := s.troubled(s.refusingOrderZero(rejectOrderZero))
-	handle := func(ctx context.Context, _ *int) error {
+	handle := func(ctx context.Context, _ *OrderPlaced) error {
 		msg := cqrs.OriginalMessageFromCtx(ctx).Copy()
 		msg.SetContext(ctx)
 
@@ -125,9 +118,7 @@ func reactToTwoHandlersFailures(t *testing.T, s *shop) string {
 	}
 
 	record := s.troubled(func(msg *message.Message) error {
-		_, err := s.repo.ExecContext(msg.Context(), insert, msg.Metadata.Get(middleware.PoisonedHandlerKey), numberOf(msg))
-
-		return err
+		return s.exec(msg.Context(), insert, msg.Metadata.Get(middleware.PoisonedHandlerKey), numberOf(msg))
 	})
 
 	if s.follows {
@@ -159,9 +150,9 @@ func reactToTwoHandlersFailures(t *testing.T, s *shop) string {
 		shipping.Deliver(t, order.Copy())
 	}
 
-	require.Eventually(t, "the copies", func() bool { return len(s.broker.messages("poison")) >= 2*orders })
+	require.Eventually(t, "the copies", func() bool { return len(s.broker.On("poison")) >= 2*orders })
 
-	copies := s.broker.messages("poison")
+	copies := s.broker.On("poison")
 	s.deliver(copies...)
 	s.deliver(copies...)
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -69,12 +70,7 @@ func auditInOwnTx(s *auditedShop) {
 
 // inAGoroutine returns a step that runs h on another goroutine, and waits for it.
 func inAGoroutine(h message.NoPublishHandlerFunc) message.NoPublishHandlerFunc {
-	return func(msg *message.Message) error {
-		result := make(chan error)
-		go func() { result <- h(msg) }()
-
-		return <-result
-	}
+	return func(msg *message.Message) error { return <-running.Go(func() error { return h(msg) }) }
 }
 
 // openForTransfers returns a repository method that calls between in the middle of its transaction.
@@ -181,13 +177,7 @@ func auditInASecondInTx(s *auditedShop) {
 
 // auditFirst is a middleware that calls InTx.
 func (s *auditedShop) auditFirst(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		if err := inOneInTx(s.audit)(msg); err != nil {
-			return nil, err
-		}
-
-		return h(msg)
-	}
+	return running.Before(inOneInTx(s.audit))(h)
 }
 
 func auditOutsideTheHandler(s *auditedShop) {
@@ -200,8 +190,7 @@ func auditOutsideTheHandler(s *auditedShop) {
 		s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.auditFirst, s.ib.Middleware}
 	}
 
-	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, h, withShortBackoff())
-	require.OK(s.t, err)
+	s.addRetried(h, withShortBackoff())
 	s.run()
 }
 

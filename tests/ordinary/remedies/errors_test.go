@@ -98,8 +98,7 @@ func (s *auditedShop) keepFirstError(h message.HandlerFunc) message.HandlerFunc 
 
 // serve runs the router with a handler that consists of the steps.
 func (s *auditedShop) serve(steps ...message.NoPublishHandlerFunc) {
-	s.router.AddConsumerHandler("billing", "orders", s.source, inSteps(steps...))
-	s.run()
+	s.startCalm(inSteps(steps...))
 }
 
 // inSteps returns a handler that calls the steps until a step fails.
@@ -115,8 +114,8 @@ func inSteps(steps ...message.NoPublishHandlerFunc) message.NoPublishHandlerFunc
 	}
 }
 
-// bill is the handler's ordinary work.
-func (s *auditedShop) bill(msg *message.Message) error {
+// bill charges and invoices an order, and fails its first attempt.
+func (s *shop) bill(msg *message.Message) error {
 	return inSteps(s.chargeWithOutput, s.failOnce)(msg)
 }
 

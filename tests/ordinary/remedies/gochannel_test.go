@@ -74,18 +74,13 @@ func (s *shop) openOn(config gochannel.Config) (*gochannel.GoChannel, message.Pu
 
 	s.open()
 
-	events, err := s.ib.Publisher("channel", channel)
-	require.OK(s.t, err)
-
-	return channel, events
+	return channel, fixture.NewPublisher(s.t, s.ib, "channel", channel)
 }
 
 // publishOrder reports whether Publish returns. A service that ignores the advice is expected to hang, and ended waits for
 // the end of that hang.
 func (s *shop) publishOrder(events message.Publisher) (result string, ended func()) {
-	published := make(chan error, 1)
-
-	go func() { published <- events.Publish("orders", newOrder(0)) }()
+	published := running.Go(func() error { return events.Publish("orders", newOrder(0)) })
 
 	limit := hangs
 	if s.follows {
@@ -107,9 +102,7 @@ func publishFromARequestsTransaction(t *testing.T, s *shop) (result string) {
 
 	channel, events := s.openOn(blocking)
 	s.router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
-		_, err := s.repo.ExecContext(msg.Context(), deposit)
-
-		return err
+		return s.exec(msg.Context(), deposit)
 	})
 	s.run()
 
@@ -168,8 +161,7 @@ func (c stopBehindStoredMessages) run(t *testing.T, s *shop) string {
 	s.expected = []string{"unpublished-outputs"}
 	s.openForSlowHandler(inbox.WithoutHandlers("shipping"))
 
-	events, err := s.ib.Publisher("channel", channel)
-	require.OK(t, err)
+	events := fixture.NewPublisher(s.t, s.ib, "channel", channel)
 
 	bill := func(msg *message.Message) error {
 		paid := message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)
@@ -186,17 +178,13 @@ func (c stopBehindStoredMessages) run(t *testing.T, s *shop) string {
 	})
 
 	if c.isRetry {
-		require.OK(t, errorOf(s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, bill, s.retryOptions(inbox.WithoutOrder())...)))
+		s.addRetried(bill, s.retryOptions(inbox.WithoutOrder())...)
 	} else {
 		s.addSlowHandler(bill).AddMiddleware(s.ib.Middleware)
 	}
 
 	stop := s.run()
-
-	for number := range wave {
-		s.deliver(newOrder(number))
-	}
-
+	s.deliverInTurn(newOrders(wave)...)
 	s.db.AwaitEffects(t, "0", "1", "2", "3")
 	require.Eventually(t, "the messages", isShipping.Load)
 	stop()
@@ -222,16 +210,15 @@ func requestInAnOutage(t *testing.T, s *shop) string {
 	}))
 	defer server.Close()
 
-	plugIn, answered := s.outage.unplug(), make(chan error, 1)
-
-	go func() {
+	plugIn := s.outage.unplug()
+	answered := running.Go(func() error {
 		response, err := server.Client().Get(server.URL)
 		if err == nil {
 			err = response.Body.Close()
 		}
 
-		answered <- err
-	}()
+		return err
+	})
 
 	require.Await(t, "the request's arrival", arrived)
 
@@ -243,5 +230,5 @@ func requestInAnOutage(t *testing.T, s *shop) string {
 	plugIn()
 	require.OK(t, require.Await(t, "the request", answered))
 
-	return fmt.Sprint("the stop hangs: ", err != nil, ", effects: ", s.db.Effects(t), ", ", s.broker.distinct("poison"), " poisoned")
+	return fmt.Sprint("the stop hangs: ", err != nil, ", effects: ", s.db.Effects(t), ", ", s.broker.Distinct("poison"), " poisoned")
 }

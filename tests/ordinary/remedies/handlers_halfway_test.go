@@ -54,7 +54,7 @@ func (s *shop) bookHalf(ctx context.Context) error {
 }
 
 func (s *shop) bookings() string {
-	return fmt.Sprint(s.db.Effects(s.t), ", ", s.broker.distinct("tickets"), " tickets")
+	return fmt.Sprint(s.db.Effects(s.t), ", ", s.broker.Distinct("tickets"), " tickets")
 }
 
 func declineUnderTheMiddleware(_ *testing.T, s *shop) string {

@@ -93,7 +93,6 @@ type withdrawals struct {
 
 func (w withdrawals) run(t *testing.T, s *shop) string {
 	accounts, movements := s.createLayersAccounts(), s.db.Table("movements")
-	s.db.Exec(t, "ALTER TABLE "+accounts+" ADD version int DEFAULT 0")
 	s.db.Exec(t, "CREATE TABLE "+movements+" (cents int)")
 	s.db.Exec(t, "INSERT INTO "+movements+" VALUES (100)")
 
@@ -132,7 +131,7 @@ func (w withdrawals) run(t *testing.T, s *shop) string {
 		<-held.Done()
 	})
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		ctx := msg.Context()
 		if err := s.inLayersTx(ctx, strict, func(tx *sql.Tx) error { return s.pool.WriteEffect(ctx, tx, "audit") }); err != nil {
 			return err
@@ -142,7 +141,6 @@ func (w withdrawals) run(t *testing.T, s *shop) string {
 
 		return withdraw(ctx, w.handlerLock)
 	})
-	s.run()
 
 	copies := []*message.Message{newOrder(0)}
 	duplicate := copies[0].Copy()

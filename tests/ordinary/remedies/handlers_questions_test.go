@@ -13,7 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -89,7 +89,7 @@ func TestHandlersWithTheThreeQuestions(t *testing.T) {
 func announceThroughAnotherClient(t *testing.T, s *shop) string {
 	var found []int
 
-	var client message.Publisher = &broker{check: func(string, *message.Message) error {
+	var client message.Publisher = &running.Sink{Check: func(string, *message.Message) error {
 		found = append(found, s.db.Count(t, "effects"))
 
 		return nil
@@ -98,10 +98,7 @@ func announceThroughAnotherClient(t *testing.T, s *shop) string {
 	s.open()
 
 	if s.follows {
-		wrapped, err := s.ib.Publisher("workflows", client)
-		require.OK(t, err)
-
-		client = wrapped
+		client = fixture.NewPublisher(s.t, s.ib, "workflows", client)
 	}
 
 	s.start(func(msg *message.Message) error {
@@ -131,7 +128,7 @@ func streamAnAnswer(t *testing.T, s *shop) string {
 	s.router.AddConsumerHandler("stream_answer", "questions", questions, func(msg *message.Message) error {
 		word := message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)
 		err := errors.Join(s.write(msg.Context(), "word"), s.events.Publish("words", word))
-		visible = append(visible, fmt.Sprint(s.db.Effects(t)["word"], " rows and ", s.broker.distinct("words"), " messages"))
+		visible = append(visible, fmt.Sprint(s.db.Effects(t)["word"], " rows and ", s.broker.Distinct("words"), " messages"))
 
 		return err
 	})
@@ -178,7 +175,7 @@ func markAsDoneInMemory(t *testing.T, s *shop) string {
 	var done sync.Map
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		order := numberOf(msg)
 		if _, isDone := done.Load(order); isDone {
 			return nil
@@ -197,7 +194,6 @@ func markAsDoneInMemory(t *testing.T, s *shop) string {
 
 		return err
 	})
-	s.run()
 	s.deliver(newOrder(0))
 	s.deliver(newOrder(0))
 
@@ -226,7 +222,7 @@ func publishItemsInAHandler(t *testing.T, s *shop) string {
 	for range 2 {
 		s.deliver(order)
 
-		for _, item := range s.broker.messages("items") {
+		for _, item := range s.broker.On("items") {
 			items.Deliver(t, item.Copy())
 		}
 	}

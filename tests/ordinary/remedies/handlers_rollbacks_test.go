@@ -37,16 +37,12 @@ func guideFailureRecord(wrongPosition int) func(*testing.T, *shop) string {
 				return outputs, err
 			}
 		})
-		s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		s.startCalm(func(msg *message.Message) error {
 			return cmp.Or(s.write(msg.Context(), "rolled back"), refused)
 		})
-		s.run()
+		s.deliverInTurn(newOrders(orders)...)
 
-		for i := range orders {
-			s.deliver(newOrder(i))
-		}
-
-		return fmt.Sprintf("%d saved, %d published", s.db.Count(t, "effects"), len(s.broker.messages("failures")))
+		return fmt.Sprintf("%d saved, %d published", s.db.Count(t, "effects"), len(s.broker.On("failures")))
 	}
 }
 
@@ -54,7 +50,7 @@ func guideCounterUnderSubscriber(_ *testing.T, s *shop) string {
 	var committed, uncommitted atomic.Int64
 
 	s.openForSlowHandler()
-	s.addSlowHandler(func(msg *message.Message) error {
+	stop := s.startSlow(func(msg *message.Message) error {
 		var succeeded atomic.Bool
 
 		count := func(context.Context) {
@@ -86,7 +82,6 @@ func guideCounterUnderSubscriber(_ *testing.T, s *shop) string {
 			return err
 		})
 	})
-	stop := s.run()
 	s.storedDay()
 	stop() // waits for the handlers, which count after their commit
 
@@ -98,7 +93,7 @@ func guideFilledCache(_ *testing.T, s *shop) string {
 
 	s.open()
 
-	return guideDay(s, func(msg *message.Message) error {
+	return s.runDay(func(msg *message.Message) error {
 		if _, isCharged := cache.Load(msg.UUID); isCharged {
 			return nil
 		}

@@ -57,17 +57,12 @@ func guideRepeatedText(_ *testing.T, s *shop) string {
 
 		return nil, nil
 	}
-	read := func(ctx context.Context) error {
-		_, err := guideNumber(ctx, s, "SELECT count(*) FROM "+s.db.Table("effects"))
-
-		return err
-	}
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		ctx := msg.Context()
 
-		err := read(ctx)
+		_, err := s.countEffects(ctx)
 		if err == nil && s.follows {
 			_, err = inbox.Once(ctx, "text", send)
 		} else if err == nil {
@@ -76,9 +71,8 @@ func guideRepeatedText(_ *testing.T, s *shop) string {
 
 		_, _ = s.repo.ExecContext(ctx, "INSERT INTO "+s.db.Table("effects")+" (event) VALUES (NULL)")
 
-		return cmp.Or(err, s.charge(msg), read(ctx))
+		return cmp.Or(err, s.charge(msg), errorOf(s.countEffects(ctx)))
 	})
-	s.run()
 	s.deliver(newOrder(0))
 	s.db.RequireOnce(s.t, "0")
 
@@ -94,7 +88,7 @@ func guideFirstWave(t *testing.T, s *shop) string {
 	s.db.Exec(t, "CREATE TABLE "+s.db.Table("customers")+" (id INT PRIMARY KEY)")
 	s.db.Exec(t, "INSERT INTO "+s.db.Table("customers")+" VALUES (1)")
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		_, _ = s.repo.ExecContext(msg.Context(), "INSERT INTO "+s.db.Table("customers")+" VALUES (1)")
 
 		if calls.Add(1) == wave {
@@ -105,7 +99,6 @@ func guideFirstWave(t *testing.T, s *shop) string {
 
 		return s.charge(msg)
 	})
-	s.run()
 	s.deliver(newOrder(0), newOrder(1), newOrder(2), newOrder(3))
 
 	first := calls.Load()
@@ -121,17 +114,12 @@ func guideRepetitions(s *shop, cause string, h message.NoPublishHandlerFunc, opt
 
 	hooks := inbox.Hooks{Retried: func(context.Context, inbox.Event, error) { retried.Add(1) }}
 	s.open(append(opts, inbox.WithHooks(hooks))...)
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		calls.Add(1)
 
 		return h(msg)
 	})
-	s.run()
-
-	for i := range 3 {
-		s.deliver(newOrder(i))
-	}
-
+	s.deliverInTurn(newOrders(3)...)
 	s.db.RequireOnce(s.t, "0", "1", "2")
 	logged := s.log.Lines(watermill.InfoLogLevel, cause)
 
@@ -154,18 +142,9 @@ func guideCaughtDuplicate(t *testing.T, s *shop) string {
 }
 
 func guideReadWriteRead(_ *testing.T, s *shop) string {
-	var opts []inbox.Option
-	if s.follows {
-		opts = append(opts, inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))
-	}
-
-	read := func(ctx context.Context) error {
-		_, err := guideNumber(ctx, s, "SELECT count(*) FROM "+s.db.Table("effects"))
-
-		return err
-	}
+	opts := s.ifFollowing(inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))
 
 	return guideRepetitions(s, "needs another isolation level", func(msg *message.Message) error {
-		return cmp.Or(read(msg.Context()), s.charge(msg), read(msg.Context()))
+		return cmp.Or(errorOf(s.countEffects(msg.Context())), s.charge(msg), errorOf(s.countEffects(msg.Context())))
 	}, opts...)
 }

@@ -120,9 +120,9 @@ func publishTwoNewParcels(t *testing.T, s *shop) string {
 		return s.events.Publish("parcels", parcels...)
 	})
 	s.day()
-	require.Eventually(t, "the parcels are out", func() bool { return s.broker.distinct("parcels") >= 2*orders })
+	require.Eventually(t, "the parcels are out", func() bool { return s.broker.Distinct("parcels") >= 2*orders })
 
-	return fmt.Sprintf("%d parcels", s.broker.distinct("parcels"))
+	return fmt.Sprintf("%d parcels", s.broker.Distinct("parcels"))
 }
 
 func addEventTime(t *testing.T, s *shop) string {
@@ -133,7 +133,7 @@ func addEventTime(t *testing.T, s *shop) string {
 	handled := s.day()
 	placedAt := time.Now()
 
-	next := newShop(t, s.db, s.follows)
+	next := s.newInstance()
 	next.open(
 		inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return placedAt, true }),
 		inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
@@ -164,12 +164,8 @@ func splitBilling(t *testing.T, s *shop) string {
 		queues["shipping"] = slices.Concat(handled, queues["invoicing"])
 	}
 
-	next := newShop(t, s.db, s.follows)
-	next.open(inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
-		ev.Consumer = "billing"
-
-		return ev, true
-	}))
+	next := s.newInstance()
+	next.open(formerly("billing"))
 
 	sources := map[string]running.Broker{"invoicing": running.NewBroker(), "shipping": running.NewBroker()}
 	for part, source := range sources {
@@ -218,14 +214,10 @@ func recoverRefused(refusal inbox.Option, warnings ...string) func(*testing.T, *
 		s.expected = warnings
 		s.open(timed, refusal)
 		stop := s.start(s.charge)
-
-		for i := range orders {
-			s.deliver(newOrder(i))
-		}
-
+		s.deliverInTurn(newOrders(orders)...)
 		stop()
 
-		next := newShop(t, s.db, s.follows)
+		next := s.newInstance()
 		if s.follows {
 			next.open(timed)
 		} else {
@@ -233,8 +225,17 @@ func recoverRefused(refusal inbox.Option, warnings ...string) func(*testing.T, *
 		}
 
 		next.start(next.charge)
-		next.deliver(s.broker.messages("poison")...)
+		next.deliver(s.broker.On("poison")...)
 
 		return s.summary()
 	}
+}
+
+// formerly returns the option with which every consumer had this name before.
+func formerly(consumer string) inbox.Option {
+	return inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+		ev.Consumer = consumer
+
+		return ev, true
+	})
 }

@@ -6,9 +6,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestAnEventOnTwoTopics(t *testing.T) {
@@ -24,28 +23,14 @@ func TestAnEventOnTwoTopics(t *testing.T) {
 }
 
 func chargeFromTwoTopics(t *testing.T, s *shop) string {
-	column := "order_id INT"
-	if s.follows {
-		column += " UNIQUE"
-	}
+	charge := s.createCharges()
 
-	charges := s.db.Table("charges")
-	s.db.Exec(t, "CREATE TABLE "+charges+" ("+column+")")
-
-	skip := "ON CONFLICT DO NOTHING"
-	if s.db.Engine == testdb.MySQL {
-		skip = "ON DUPLICATE KEY UPDATE order_id = order_id"
-	}
-
-	s.open(inbox.WithSource(func(*message.Message) string { return "shop" }))
+	s.open(fixture.Source("shop"))
 
 	topics := map[string]running.Broker{"orders": running.NewBroker(), "rush-orders": running.NewBroker()}
 	for topic, source := range topics {
 		s.router.AddConsumerHandler("billing-"+topic, topic, source, func(msg *message.Message) error {
-			insert := fmt.Sprintf("INSERT INTO %s VALUES (%d) %s", charges, numberOf(msg), skip)
-
-			_, err := s.repo.ExecContext(msg.Context(), insert)
-			if err != nil {
+			if err := charge(msg); err != nil {
 				return err
 			}
 
@@ -60,5 +45,5 @@ func chargeFromTwoTopics(t *testing.T, s *shop) string {
 		source.Deliver(t, order.Copy(), order.Copy())
 	}
 
-	return fmt.Sprintf("%s, %d charges", s.summary(), s.db.Int(t, "SELECT count(*) FROM "+charges))
+	return fmt.Sprintf("%s, %d charges", s.summary(), s.db.Count(t, "charges"))
 }

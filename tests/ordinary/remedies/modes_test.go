@@ -113,10 +113,6 @@ func TestOtherModes(t *testing.T) {
 	}})
 }
 
-func withSharedConsumer() inbox.Option {
-	return inbox.WithConsumer(func(*message.Message) string { return "shop" })
-}
-
 func moveHandlersOfOneConsumer(t *testing.T, s *shop) string {
 	events := map[string]*message.Message{"billing": newOrder(0), "shipping": newOrder(1)}
 	serve := func(s *shop, add func(name string, source running.Broker)) {
@@ -134,10 +130,10 @@ func moveHandlersOfOneConsumer(t *testing.T, s *shop) string {
 		}
 	}
 
-	s.open(withSharedConsumer())
+	s.open(fixture.Consumer("shop"))
 	serve(s, func(name string, source running.Broker) { s.router.AddConsumerHandler(name, name, source, s.charge) })
 
-	opts := []inbox.Option{withSharedConsumer()}
+	opts := []inbox.Option{fixture.Consumer("shop")}
 	if s.follows {
 		opts = append(opts, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
 			_, moved := events[ev.Consumer]
@@ -147,7 +143,7 @@ func moveHandlersOfOneConsumer(t *testing.T, s *shop) string {
 		}))
 	}
 
-	next := newShop(t, s.db, s.follows)
+	next := s.newInstance()
 	next.open(opts...)
 	next.skipRetryingMiddlewares()
 	serve(next, func(name string, source running.Broker) {
@@ -168,7 +164,7 @@ func moveWorkersOfOneQueue(t *testing.T, s *shop) string {
 	s.deliver(handled)
 	stop()
 
-	next := newShop(t, s.db, s.follows)
+	next := s.newInstance()
 	next.open(inbox.WithConsumer(consumerOf))
 	next.skipRetryingMiddlewares()
 
@@ -193,10 +189,10 @@ func moveWorkersOfOneQueue(t *testing.T, s *shop) string {
 	return fmt.Sprint(s.db.Effects(t))
 }
 
-func moveConsumerToSubscriber(t *testing.T, s *shop) string {
+func moveConsumerToSubscriber(_ *testing.T, s *shop) string {
 	order := newOrder(0)
 
-	s.open(withSharedConsumer())
+	s.open(fixture.Consumer("shop"))
 	stop := s.start(s.charge)
 	s.deliver(order)
 	stop()
@@ -206,12 +202,11 @@ func moveConsumerToSubscriber(t *testing.T, s *shop) string {
 		name = "shop"
 	}
 
-	next := newShop(t, s.db, s.follows)
-	next.open(withSharedConsumer())
+	next := s.newInstance()
+	next.open(fixture.Consumer("shop"))
 	next.skipRetryingMiddlewares()
 
-	sub, err := next.ib.Subscriber(name, next.source)
-	require.OK(t, err)
+	sub := next.subscriber(name, next.source)
 	next.router.AddConsumerHandler(name, "orders", sub, next.charge)
 	next.run()
 	next.deliver(order)
@@ -265,18 +260,11 @@ func beginUnderAddHandler(_ *testing.T, s *shop) string {
 func beginSerializable(_ *testing.T, s *shop) string {
 	strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
 
-	if s.follows {
-		s.open(inbox.WithConsumerTxOptions("billing", strict))
-	} else {
-		s.open()
-	}
+	s.open(s.ifFollowing(inbox.WithConsumerTxOptions("billing", strict))...)
 
 	guideInsert(s, s.chargeInOwnTx(strict), false)
 	s.start(fixture.WithoutOutputs(doNothing))
-
-	for number := range orders {
-		s.deliver(newOrder(number))
-	}
+	s.deliverInTurn(newOrders(orders)...)
 
 	return s.summary()
 }
@@ -321,18 +309,18 @@ func replaceOutputsUnderAddHandler(_ *testing.T, s *shop) string {
 	s.deliver(order)
 	s.deliver(order)
 
-	return fmt.Sprint(s.broker.distinct("invoices"), " invoices")
+	return fmt.Sprint(s.broker.Distinct("invoices"), " invoices")
 }
 
 func correlateUnderAddHandler(_ *testing.T, s *shop) string {
-	outbox := new(broker)
+	outbox := new(running.Sink)
 
 	s.open(inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { return outbox, nil }))
 	s.startReturningBehind(middleware.CorrelationID)
 
 	order := newOrder(0)
 	s.deliver(order)
-	id := middleware.MessageCorrelationID(outbox.messages("invoices")[0])
+	id := middleware.MessageCorrelationID(outbox.On("invoices")[0])
 
 	return fmt.Sprint("correlated: ", id == middleware.MessageCorrelationID(order))
 }
@@ -340,7 +328,7 @@ func correlateUnderAddHandler(_ *testing.T, s *shop) string {
 // undoUnderSubscriber writes a bonus and then a charge. It undoes the bonus of order 0.
 func undoUnderSubscriber(t *testing.T, s *shop) string {
 	s.openForSlowHandler()
-	s.addSlowHandler(func(msg *message.Message) error {
+	s.startSlow(func(msg *message.Message) error {
 		ctx := msg.Context()
 		bonusAndCharge := func(*sql.Tx) error {
 			err := inbox.InTx(ctx, func(*sql.Tx) error {
@@ -359,7 +347,6 @@ func undoUnderSubscriber(t *testing.T, s *shop) string {
 
 		return bonusAndCharge(nil)
 	})
-	s.run()
 	s.storedDay()
 
 	return fmt.Sprint(s.db.Count(t, "effects"), " rows")
@@ -390,18 +377,14 @@ func countUnderSubscriber(t *testing.T, s *shop) string {
 	return fmt.Sprint(counter.Load(), " counted")
 }
 
-func skipBehindRecordErrors(t *testing.T, s *shop) string {
+func skipBehindRecordErrors(_ *testing.T, s *shop) string {
 	s.expected = []string{"record-errors-inside"}
 	s.open()
 	s.skipRetryingMiddlewares()
 	guideInsert(s, inbox.RecordErrors, false)
 
-	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
-	require.OK(t, err)
-
 	skip := func(context.Context) error { return inbox.ErrSkip }
-	s.router.AddConsumerHandler("billing", "orders", sub, s.troubled(s.refusingOrderZero(skip)))
-	s.run()
+	s.startStoredBilling(s.troubled(s.refusingOrderZero(skip)), s.retryOptions()...)
 	s.storedDay()
 
 	return s.summary()
@@ -445,8 +428,7 @@ func resolveAfterTheKeyExpired(t *testing.T, s *shop) string {
 
 	s.expected = deadLetterLines
 	s.openForSlowHandler()
-	s.addSlowHandler(s.callThenWrite(pay, s.charge))
-	s.run()
+	s.startSlow(s.callThenWrite(pay, s.charge))
 
 	order := newOrder(0)
 	s.deliver(order)

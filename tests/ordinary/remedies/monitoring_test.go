@@ -16,6 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/otelinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -33,8 +34,7 @@ func TestMonitoring(t *testing.T) {
 //nolint:paralleltest // changes the process's default logger
 func TestLoggingDuplicatesNeedsALoggerAndTheDebugLevel(t *testing.T) {
 	output, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, output.Close()) })
+	running.CloseLater(t, output, err)
 
 	defer log.SetOutput(log.Writer())
 
@@ -90,10 +90,7 @@ func traceEachAttempt(t *testing.T, s *shop) string {
 
 	require.Equal(t, "spans of a failed attempt and its retry", attempts, 2)
 
-	for i := 1; i < orders; i++ {
-		s.deliver(newOrder(i))
-	}
-
+	s.deliverInTurn(newOrders(orders)[1:]...)
 	s.awaitOutputs()
 
 	return s.outputSummary()

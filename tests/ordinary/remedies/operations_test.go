@@ -71,18 +71,14 @@ func serveStoredMessagesAgain(t *testing.T, s *shop) string {
 	s.open()
 	testdb.Bury(t, s.ib, "billing", "orders", errFirstAttempt, newOrder(0))
 
-	_, err := s.ib.Requeue(t.Context(), testdb.Dead(t, s.ib)[0].Key)
-	require.OK(t, err)
+	s.requeue(testdb.Dead(t, s.ib)[0].Key)
 
 	s.middlewares = nil
 
 	if s.follows {
-		_, err = s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(s.charge), s.retryOptions()...)
-		require.OK(t, err)
+		s.addRetried(s.troubled(s.charge), s.retryOptions()...)
 	} else {
-		stored, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
-		require.OK(t, err)
-		s.router.AddConsumerHandler("billing", "orders", stored, s.troubled(s.charge))
+		s.router.AddConsumerHandler("billing", "orders", s.subscriber("billing", s.source, s.retryOptions()...), s.troubled(s.charge))
 	}
 
 	s.run()

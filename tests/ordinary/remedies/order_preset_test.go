@@ -54,12 +54,11 @@ func orderPresetUnderAddHandler(t *testing.T, s *shop) string {
 	})
 }
 
-func orderPresetUnderSubscriber(t *testing.T, s *shop) string {
+func orderPresetUnderSubscriber(_ *testing.T, s *shop) string {
 	return s.dayOnNATS(func(topic string, preset message.Subscriber, h message.NoPublishHandlerFunc) {
 		s.skipRetryingMiddlewares()
 
-		stored, err := s.ib.Subscriber("billing", preset, s.retryOptions()...)
-		require.OK(t, err)
+		stored := s.subscriber("billing", preset, s.retryOptions()...)
 		s.router.AddConsumerHandler("billing", topic, stored, h)
 	})
 }
@@ -79,12 +78,10 @@ func (s *shop) dayOnNATS(add func(topic string, preset message.Subscriber, h mes
 	}
 
 	preset, err := nats.NewDurableSubscriber(address, "billing", opts...)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, preset.Close()) })
+	running.CloseLater(t, preset, err)
 
 	producer, err := nats.NewDurablePublisher(address, key)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, producer.Close()) })
+	running.CloseLater(t, producer, err)
 
 	for number := range orders {
 		order := newOrder(number)

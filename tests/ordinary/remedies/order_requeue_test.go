@@ -2,7 +2,6 @@ package remedies_test
 
 import (
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -31,28 +31,23 @@ func TestRequeueingInSeveralSteps(t *testing.T) {
 func requeueTheNewerLetterFirst(t *testing.T, s *shop) string {
 	var (
 		isRepaired atomic.Bool
-		mu         sync.Mutex
-		handled    []int
+		handled    running.List[int]
 	)
 
 	calls := make(chan struct{}, 2)
 
 	s.expected = deadLetterLines
 	s.openForSlowHandler()
-	s.addSlowHandler(func(msg *message.Message) error {
+	s.startSlow(func(msg *message.Message) error {
 		if !isRepaired.Load() {
 			return errBadOrder
 		}
 
-		mu.Lock()
-		defer mu.Unlock()
-
-		handled = append(handled, numberOf(msg))
+		handled.Add(numberOf(msg))
 		calls <- struct{}{}
 
 		return nil
 	}, inbox.WithMaxAttempts(1), inbox.WithOrderingKey(func(*message.Message) string { return "account" }))
-	s.run()
 
 	older, newer := newOrder(0), newOrder(1)
 	s.deliver(older)
@@ -83,8 +78,5 @@ func requeueTheNewerLetterFirst(t *testing.T, s *shop) string {
 
 	s.awaitNothingUnfinished()
 
-	mu.Lock()
-	defer mu.Unlock()
-
-	return fmt.Sprint(handled)
+	return fmt.Sprint(handled.All())
 }

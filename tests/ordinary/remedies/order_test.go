@@ -79,8 +79,7 @@ func TestOrder(t *testing.T) {
 			require.Eventually(t, "the other account", func() bool { return s.db.Effects(t)["7"] == 1 })
 			s.db.RequireOnce(t, "1", "3", "5", "7")
 
-			_, err := s.ib.Discard(t.Context(), letter.Key)
-			require.OK(t, err)
+			s.discard(letter.Key)
 
 			return s.summaryAfterRetries()
 		},
@@ -98,9 +97,9 @@ func TestOrder(t *testing.T) {
 				return s.events.Publish("copies", next)
 			})
 			s.day()
-			require.Eventually(t, "the copies", func() bool { return s.broker.distinct("copies") >= orders })
+			require.Eventually(t, "the copies", func() bool { return s.broker.Distinct("copies") >= orders })
 
-			return fmt.Sprint("extra copies: ", s.broker.distinct("copies") > orders)
+			return fmt.Sprint("extra copies: ", s.broker.Distinct("copies") > orders)
 		},
 		want: "extra copies: false",
 	}})

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -62,10 +61,8 @@ func openWithOutage(t *testing.T, db *testdb.DB) (*testdb.DB, *outage) {
 	}
 
 	file := &volume{driver: db.Driver(), dsn: db.DSN, missing: filepath.Join(t.TempDir(), "unmounted", "test.db")}
-	pool := *db
-	pool.DB = sql.OpenDB(file)
+	pool := db.WithPool(t, sql.OpenDB(file))
 	pool.SetMaxIdleConns(idle)
-	t.Cleanup(func() { require.OK(t, pool.Close()) })
 
 	o.unplug = func() func() {
 		file.away.Store(true)
@@ -77,7 +74,7 @@ func openWithOutage(t *testing.T, db *testdb.DB) (*testdb.DB, *outage) {
 		}
 	}
 
-	return &pool, o
+	return pool, o
 }
 
 // volume opens a SQLite file that can go away.

@@ -1,9 +1,7 @@
 package remedies_test
 
 import (
-	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -45,25 +43,15 @@ func resetMovedOutbox(t *testing.T, s *shop) string {
 	db.Exec(t, `UPDATE watermill_outbox SET transaction_id = '9000000000' WHERE "offset" <= 2`)
 	db.Exec(t, `INSERT INTO watermill_offsets_outbox VALUES ('', 2, '9000000000')`)
 
-	page, err := os.ReadFile("../../../docs/watermill-sql.md")
-	require.OK(t, err)
-
-	_, section, _ := strings.Cut(string(page), "# Moving an outbox\n")
-	_, reset, _ := strings.Cut(section, "```sql\n")
-	reset, _, _ = strings.Cut(reset, "```")
-	db.Exec(t, reset)
+	db.Exec(t, outboxSQLOf(t, "Moving an outbox"))
 
 	if s.follows {
 		db.Exec(t, `DELETE FROM watermill_outbox WHERE created_at < now() - interval '30 days'`)
 	}
 
 	startForwarder(t, outbox, db.DB, s.broker)
-	require.Eventually(t, "the last row is forwarded", func() bool {
-		return slices.ContainsFunc(s.broker.messages("orders"), func(msg *message.Message) bool {
-			return msg.UUID == skipped.UUID
-		})
-	})
-	s.deliver(s.broker.messages("orders")...)
+	require.Eventually(t, "the last row is forwarded", func() bool { return slices.Contains(s.broker.UUIDs(), skipped.UUID) })
+	s.deliver(s.broker.On("orders")...)
 
 	return s.summary()
 }

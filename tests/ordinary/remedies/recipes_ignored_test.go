@@ -121,8 +121,7 @@ func filterBesideASecondHandler(t *testing.T, s *shop) string {
 func filterBesideATombstone(_ *testing.T, s *shop) string {
 	s.open()
 	s.addFilter(isNoOrder)
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error { return s.write(msg.Context(), "delete") })
-	s.run()
+	s.startCalm(func(msg *message.Message) error { return s.write(msg.Context(), "delete") })
 
 	return s.deliverAmongOthers(message.NewMessage("orders/0/7", nil))
 }
@@ -139,7 +138,8 @@ func writingHandler[Event any](s *shop, name string) cqrs.EventHandler {
 	return cqrs.NewEventHandler(name, func(ctx context.Context, _ *Event) error { return s.write(ctx, name) })
 }
 
-func (s *shop) ignoringProcessorConfig() cqrs.EventProcessorConfig {
+// processorConfig is for handlers of s.source, which ack the events of other types.
+func (s *shop) processorConfig() cqrs.EventProcessorConfig {
 	return cqrs.EventProcessorConfig{
 		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) { return "orders", nil },
 		SubscriberConstructor:  func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) { return s.source, nil },
@@ -156,7 +156,7 @@ func filterForACQRSHandler(t *testing.T, s *shop) string {
 		s.addFilter(isUnknownTo(byStructName, billing))
 	}
 
-	processor, err := cqrs.NewEventProcessorWithConfig(s.router, s.ignoringProcessorConfig())
+	processor, err := cqrs.NewEventProcessorWithConfig(s.router, s.processorConfig())
 	require.OK(t, err)
 	require.OK(t, processor.AddHandlers(billing))
 	s.run()
@@ -211,9 +211,9 @@ func (s *shop) deliverWithAFilterIfCareless() string {
 	return fmt.Sprint(result, ", warnings: ", s.warnings())
 }
 
-func ignoreUnderAddHandler(t *testing.T, s *shop) string {
+func ignoreUnderAddHandler(_ *testing.T, s *shop) string {
 	s.open()
-	require.OK(t, errorOf(s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.chargeOnlyOrders)))
+	s.addRetried(s.chargeOnlyOrders)
 
 	return s.deliverWithAFilterIfCareless()
 }
@@ -221,7 +221,7 @@ func ignoreUnderAddHandler(t *testing.T, s *shop) string {
 func ignoreUnderCQRSInbox(t *testing.T, s *shop) string {
 	s.open()
 
-	processor, err := cqrsinbox.NewEventProcessor(s.ib, s.router, s.ignoringProcessorConfig())
+	processor, err := cqrsinbox.NewEventProcessor(s.ib, s.router, s.processorConfig())
 	require.OK(t, err)
 	require.OK(t, processor.AddHandlers(writingHandler[OrderPlaced](s, "billing")))
 

@@ -101,9 +101,7 @@ func addRetriedView(s *shop, name string, h message.NoPublishHandlerFunc) {
 }
 
 func addStoredView(s *shop, name string, h message.NoPublishHandlerFunc) {
-	stored, err := s.ib.Subscriber(name, s.source)
-	require.OK(s.t, err)
-
+	stored := s.subscriber(name, s.source)
 	s.router.AddConsumerHandler(name, "orders", stored, func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return h(msg) })
 	})
@@ -151,14 +149,12 @@ func (r rebuild) run(t *testing.T, s *shop) string {
 		r.mistake = noMistake
 	}
 
-	topic := make([]*message.Message, orders)
+	topic := newOrders(orders)
 	for i := range topic {
-		topic[i] = newOrder(i)
 		topic[i].UUID = fmt.Sprint("01ARZ3NDEKTSV4RRFFQ69G5FA", i) // a ULID of 2016
 	}
 
-	old := newShop(t, s.db, s.follows)
-	old.isOrdinary = s.isOrdinary
+	old := s.newInstance()
 	r.runTheOldHandler(t, old, topic)
 
 	if r.isStored && r.mistake != keepingStoredMessages {
@@ -197,11 +193,7 @@ func (r rebuild) replay(t *testing.T, s *shop, topic []*message.Message) {
 	case refusingOldEvents:
 		opts = append(opts, inbox.WithRefuseOlderThan(24*time.Hour))
 	case declaringTheFormerName:
-		opts = append(opts, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
-			ev.Consumer = "view"
-
-			return ev, true
-		}))
+		opts = append(opts, formerly("view"))
 	case noMistake, keepingStoredMessages:
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -36,9 +37,7 @@ func TestRecipesForRequests(t *testing.T) {
 // receiveWebhooks posts two events twice each. The handler refuses the second event.
 func receiveWebhooks(t *testing.T, s *shop) string {
 	s.open(inbox.WithKnownProducers())
-	s.middlewares = []message.HandlerMiddleware{
-		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
-	}
+	s.skipRetryingMiddlewares()
 
 	sub, err := wmhttp.NewSubscriber("127.0.0.1:0", wmhttp.SubscriberConfig{}, nil)
 	require.OK(t, err)
@@ -55,8 +54,7 @@ func receiveWebhooks(t *testing.T, s *shop) string {
 	require.OK(t, err)
 	s.run()
 
-	ended := make(chan error, 1)
-	go func() { ended <- sub.StartHTTPServer() }()
+	ended := running.Go(func() error { return sub.StartHTTPServer() })
 
 	t.Cleanup(func() {
 		require.OK(t, sub.Close())
@@ -88,7 +86,7 @@ func publishBehindARefusedMessage(t *testing.T, s *shop) string {
 		repaired atomic.Bool
 	)
 
-	s.broker.check = func(_ string, msg *message.Message) error {
+	s.broker.Check = func(_ string, msg *message.Message) error {
 		if numberOf(msg) > 0 || repaired.Load() {
 			return nil
 		}
@@ -121,8 +119,7 @@ func publishBehindARefusedMessage(t *testing.T, s *shop) string {
 	require.OK(t, request(0))
 	require.Eventually(t, "a refusal", func() bool { return refusals.Load() > 0 })
 
-	answered := make(chan error, 1)
-	go func() { answered <- request(1) }()
+	answered := running.Go(func() error { return request(1) })
 
 	if s.db.Engine == testdb.MySQL {
 		s.db.AwaitLock(t, "")
@@ -133,13 +130,13 @@ func publishBehindARefusedMessage(t *testing.T, s *shop) string {
 	earlier := refusals.Load()
 
 	require.Eventually(t, "another refusal", func() bool { return refusals.Load() > earlier })
-	require.Equal(t, "forwarded messages", s.broker.distinct("invoices"), 0)
+	require.Equal(t, "forwarded messages", s.broker.Distinct("invoices"), 0)
 
 	repaired.Store(true)
 	require.OK(t, require.Await(t, "the request's end", answered))
-	require.Eventually(t, "both messages", func() bool { return s.broker.distinct("invoices") == 2 })
+	require.Eventually(t, "both messages", func() bool { return s.broker.Distinct("invoices") == 2 })
 
-	sent := s.broker.messages("invoices")
+	sent := s.broker.On("invoices")
 
 	return fmt.Sprint([]int{numberOf(sent[0]), numberOf(sent[1])})
 }

@@ -74,10 +74,8 @@ func TestRecipes(t *testing.T) {
 			require.OK(t, err)
 
 			s.middlewares[0] = poisonQueue
-			s.start(func(*message.Message) error { return sql.ErrNoRows })
-			s.day()
 
-			return s.summary()
+			return s.runDay(func(*message.Message) error { return sql.ErrNoRows })
 		},
 		want: "0 effects, 0 repeated, 8 poisoned",
 	}, {
@@ -133,8 +131,7 @@ func limitCallsOfTwoReplicas(t *testing.T, s *shop) string {
 		replica.open()
 
 		opts := replica.retryOptions(inbox.WithOrderingKey(fiveKeys))
-		sub, err := replica.ib.Subscriber("billing", replica.source, opts...)
-		require.OK(t, err)
+		sub := replica.subscriber("billing", replica.source, opts...)
 
 		pay := func(msg *message.Message) error {
 			if err := s.troubled(callProvider)(msg); err != nil {
@@ -183,8 +180,7 @@ func startForwarder(t *testing.T, o sqlOutbox, pool *sql.DB, broker message.Publ
 	relay, err := o.newForwarder(pool, broker)
 	require.OK(t, err)
 
-	ended := make(chan error, 1)
-	go func() { ended <- relay.Run(t.Context()) }()
+	ended := running.Go(func() error { return relay.Run(t.Context()) })
 
 	t.Cleanup(func() { require.OK(t, require.Await(t, "the forwarder's end", ended)) })
 	require.Await(t, "the forwarder's start", relay.Running())
@@ -251,7 +247,7 @@ func passesWiringTest(s *shop, change func(s *shop)) bool {
 		running.Publish(s.t, source, "orders", order)
 	}
 
-	return !verdict.failed.Load() && s.db.Effects(s.t)["0"] == 1 && len(s.broker.messages("invoices")) == 1
+	return !verdict.failed.Load() && s.db.Effects(s.t)["0"] == 1 && len(s.broker.On("invoices")) == 1
 }
 
 func TestTheWiringRecipe(t *testing.T) {

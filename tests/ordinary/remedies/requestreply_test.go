@@ -17,6 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -74,8 +75,7 @@ func newReservationDesk(t *testing.T, s *shop, c deskConfig) reservationDesk {
 	t.Helper()
 
 	pubsub := gochannel.NewGoChannel(gochannel.Config{}, nil)
-	wrapped, err := s.ib.Publisher("replies", pubsub)
-	require.OK(t, err)
+	wrapped := fixture.NewPublisher(s.t, s.ib, "replies", pubsub)
 
 	replies := &cqrsinbox.Replies{Publisher: pubsub}
 	backendConfig := requestreply.PubSubBackendConfig{
@@ -97,7 +97,10 @@ func newReservationDesk(t *testing.T, s *shop, c deskConfig) reservationDesk {
 		Marshaler: cqrs.JSONMarshaler{},
 	}
 
-	var processor *cqrs.CommandProcessor
+	var (
+		processor *cqrs.CommandProcessor
+		err       error
+	)
 
 	if c.usesReplies {
 		backendConfig.Publisher = replies
@@ -197,9 +200,7 @@ func reserveFromHandler(t *testing.T, s *shop) string {
 	s.open()
 	desk := newReservationDesk(t, s, deskConfig{usesReplies: true, reserve: s.reserveAndFailOnce})
 
-	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
-	require.OK(t, err)
-
+	sub := s.subscriber("billing", s.source, s.retryOptions()...)
 	s.router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
 		ev, _ := inbox.EventFromContext(msg.Context())
 		id := uuid.NewSHA1(uuid.UUID(inbox.KeyOf(ev)), []byte("reserve")).String()

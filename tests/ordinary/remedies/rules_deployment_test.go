@@ -39,7 +39,7 @@ func TestDeployment(t *testing.T) {
 
 func probeAroundAnOutage(t *testing.T, s *shop) string {
 	s.open()
-	require.Equal(t, "the day", guideDay(s, s.charge), allOnce)
+	require.Equal(t, "the day", s.runDay(s.charge), allOnce)
 
 	isReady := s.router.IsRunning
 	if s.follows {
@@ -72,7 +72,7 @@ func redeliverAfterTheCleanup(t *testing.T, s *shop) string {
 		retention = 30 * 24 * time.Hour
 	}
 
-	cleaner := newShop(t, s.db, s.follows)
+	cleaner := s.newInstance()
 	cleaner.open(inbox.WithRetention(retention))
 	stop := cleaner.start(cleaner.charge)
 

@@ -54,7 +54,7 @@ func guideIdempotencyKey(_ *testing.T, s *shop) string {
 	var provider sync.Map
 
 	s.open()
-	guideDay(s, func(msg *message.Message) error {
+	s.runDay(func(msg *message.Message) error {
 		key := watermill.NewUUID()
 
 		if s.follows {
@@ -74,12 +74,7 @@ func guideIdempotencyKey(_ *testing.T, s *shop) string {
 func guideKnownProducers(_ *testing.T, s *shop) string {
 	const envelope = `{"messageId":%q,"messageType":["urn:message:Shop:OrderPlaced"],"message":{}}`
 
-	var opts []inbox.Option
-	if s.follows {
-		opts = append(opts, inbox.WithKnownProducers())
-	}
-
-	s.open(opts...)
+	s.open(s.ifFollowing(inbox.WithKnownProducers())...)
 	s.start(func(msg *message.Message) error { return s.write(msg.Context(), msg.Metadata.Get("order")) })
 	s.outage.begin()
 
@@ -95,7 +90,8 @@ func guideKnownProducers(_ *testing.T, s *shop) string {
 	return s.summary()
 }
 
-func guideBusinessKey(t *testing.T, s *shop) string {
+// createCharges returns a function that charges an order. With the advice, the table's unique key skips a second charge.
+func (s *shop) createCharges() (charge message.NoPublishHandlerFunc) {
 	charges := s.db.Table("charges")
 
 	column := "id INT"
@@ -103,36 +99,36 @@ func guideBusinessKey(t *testing.T, s *shop) string {
 		column += " UNIQUE"
 	}
 
-	s.db.Exec(t, "CREATE TABLE "+charges+" ("+column+")")
+	s.db.Exec(s.t, "CREATE TABLE "+charges+" ("+column+")")
 
 	skip := "ON CONFLICT DO NOTHING"
 	if s.db.Engine == testdb.MySQL {
 		skip = "ON DUPLICATE KEY UPDATE id = id"
 	}
 
-	s.open()
-	guideDay(s, func(msg *message.Message) error {
-		insert := fmt.Sprintf("INSERT INTO %s VALUES (%s) %s", charges, msg.Payload, skip)
-		_, err := s.repo.ExecContext(msg.Context(), insert)
-
-		return err
-	})
-	s.day() // the same orders with new ids
-	require.Equal(t, "poisoned messages", s.broker.distinct("poison"), 0)
-
-	return fmt.Sprint(s.db.Int(t, "SELECT count(*) FROM "+charges), " charges")
+	return func(msg *message.Message) error {
+		return s.exec(msg.Context(), fmt.Sprintf("INSERT INTO %s VALUES (%s) %s", charges, msg.Payload, skip))
+	}
 }
 
-func guideOwnTable(t *testing.T, s *shop) string {
+func guideBusinessKey(t *testing.T, s *shop) string {
+	charge := s.createCharges()
+
+	s.open()
+	s.runDay(charge)
+	s.day() // the same orders with new ids
+	require.Equal(t, "poisoned messages", s.broker.Distinct("poison"), 0)
+
+	return fmt.Sprint(s.db.Count(t, "charges"), " charges")
+}
+
+func guideOwnTable(_ *testing.T, s *shop) string {
 	s.open()
 	s.start(s.charge)
 
-	var opts []inbox.Option
-	if s.follows {
-		opts = append(opts, inbox.WithTable(s.db.Schema+".other_inbox"))
-	}
+	opts := s.ifFollowing(inbox.WithTable(s.db.Schema + ".other_inbox"))
 
-	other := newShop(t, s.db, s.follows)
+	other := s.newInstance()
 	other.open(opts...)
 	other.start(func(msg *message.Message) error { return other.write(msg.Context(), "other "+string(msg.Payload)) })
 	other.deliver(s.day()...)
@@ -140,20 +136,13 @@ func guideOwnTable(t *testing.T, s *shop) string {
 	return s.summary()
 }
 
-func guideRenaming(t *testing.T, s *shop) string {
+func guideRenaming(_ *testing.T, s *shop) string {
 	s.open()
 	s.start(s.charge)
 
-	var opts []inbox.Option
-	if s.follows {
-		opts = append(opts, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
-			ev.Consumer = "billing"
+	opts := s.ifFollowing(formerly("billing"))
 
-			return ev, true
-		}))
-	}
-
-	next := newShop(t, s.db, s.follows)
+	next := s.newInstance()
 	next.open(opts...)
 	next.router.AddConsumerHandler("invoicing", "orders", next.source, next.charge)
 	next.run()

@@ -27,8 +27,7 @@ func separateTwoProducersOfOneID(t *testing.T, s *shop) string {
 		s.router.AddConsumerHandler("partner-billing", "partner-orders", partner, s.charge)
 	}
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
-	s.run()
+	s.startCalm(s.charge)
 
 	own := newOrder(0)
 	foreign := newOrder(1)

@@ -40,7 +40,7 @@ type shop struct {
 	pool   *testdb.DB // the service's pool
 	outage *outage
 	source running.Broker
-	broker *broker
+	broker *running.Sink
 	log    fixture.Log
 	router *message.Router
 
@@ -68,8 +68,28 @@ func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
 
 	return &shop{
 		t: t, follows: follows, db: db, pool: pool, outage: outage,
-		source: running.NewBroker(), broker: new(broker), log: fixture.NewLog(), router: running.NewRouter(t),
+		source: running.NewBroker(), broker: new(running.Sink), log: fixture.NewLog(), router: running.NewRouter(t),
 	}
+}
+
+// newInstance returns another process of the service, on the same database.
+func (s *shop) newInstance() *shop {
+	s.t.Helper()
+
+	other := newShop(s.t, s.db, s.follows)
+	other.isOrdinary = s.isOrdinary
+
+	return other
+}
+
+// openCareless opens a service on the same database that does not follow the advice, such as the version before a fix.
+func (s *shop) openCareless() *shop {
+	s.t.Helper()
+
+	other := newShop(s.t, s.db, false)
+	other.open()
+
+	return other
 }
 
 // open applies the README's diff with all middlewares, and the checklist's options. Both timeouts are long, for busy machines.
@@ -114,14 +134,11 @@ func (s *shop) wire(ib *inbox.Inbox) {
 	s.repo = s.ib.DB()
 	s.t.Cleanup(func() { require.OK(s.t, s.repo.Close()) })
 
-	var err error
-
-	s.events, err = s.ib.Publisher("events", s.broker)
+	poisonQueue, err := middleware.PoisonQueue(s.broker, "poison")
 	require.OK(s.t, err)
 
-	s.poisonQueue, err = middleware.PoisonQueue(s.broker, "poison")
-	require.OK(s.t, err)
-
+	s.events = fixture.NewPublisher(s.t, s.ib, "events", s.broker)
+	s.poisonQueue = poisonQueue
 	s.retry = middleware.Retry{MaxRetries: 5, InitialInterval: time.Millisecond}.Middleware
 	s.timeout = middleware.Timeout(require.Patience)
 	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(s.poisonQueue), s.retry, s.ib.Middleware, s.timeout}
@@ -132,27 +149,56 @@ func (s *shop) wire(ib *inbox.Inbox) {
 	}
 }
 
-// start runs the router with h as the handler "billing".
-func (s *shop) start(h message.NoPublishHandlerFunc) (stop func()) {
+// startCalm runs the router with h as the handler "billing".
+func (s *shop) startCalm(h message.NoPublishHandlerFunc) (stop func()) {
 	s.t.Helper()
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.troubled(h))
+	s.router.AddConsumerHandler("billing", "orders", s.source, h)
 
 	return s.run()
+}
+
+// start is startCalm with the outage and the failed attempts of [shop.troubled].
+func (s *shop) start(h message.NoPublishHandlerFunc) (stop func()) {
+	s.t.Helper()
+
+	return s.startCalm(s.troubled(h))
 }
 
 // startRetried is start with ib.AddConsumerHandler, on a router as in docs/dead-letters.md. Wait for the retries with
 // s.db.AwaitEmptyQueue or testdb.AwaitDead.
 func (s *shop) startRetried(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
 	s.t.Helper()
-
-	s.middlewares = []message.HandlerMiddleware{
-		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
-	}
-
-	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(h), s.retryOptions(opts...)...)
-	require.OK(s.t, err)
+	s.skipRetryingMiddlewares()
+	s.addRetried(s.troubled(h), s.retryOptions(opts...)...)
 
 	return s.run()
+}
+
+// addRetried adds the handler "billing" with ib.AddConsumerHandler.
+func (s *shop) addRetried(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) *message.Handler {
+	s.t.Helper()
+
+	handler, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, h, opts...)
+	require.OK(s.t, err)
+
+	return handler
+}
+
+// startStoredBilling is startCalm behind a Subscriber.
+func (s *shop) startStoredBilling(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
+	s.t.Helper()
+	s.router.AddConsumerHandler("billing", "orders", s.subscriber("billing", s.source, opts...), h)
+
+	return s.run()
+}
+
+func (s *shop) subscriber(consumer string, source message.Subscriber, opts ...inbox.SubscriberOption) message.Subscriber {
+	s.t.Helper()
+
+	stored, err := s.ib.Subscriber(consumer, source, opts...)
+	require.OK(s.t, err)
+
+	return stored
 }
 
 // retryOptions returns the options that replace Retry and PoisonQueue, followed by more.
@@ -208,6 +254,16 @@ func newOrder(number int) *message.Message {
 	return msg
 }
 
+// newOrders returns the orders with the numbers from 0 to count-1.
+func newOrders(count int) []*message.Message {
+	all := make([]*message.Message, count)
+	for number := range all {
+		all[number] = newOrder(number)
+	}
+
+	return all
+}
+
 func numberOf(msg *message.Message) int {
 	number, _ := strconv.Atoi(string(msg.Payload))
 
@@ -218,9 +274,16 @@ func numberOf(msg *message.Message) int {
 func (s *shop) day() []*message.Message {
 	s.t.Helper()
 
-	all := make([]*message.Message, orders)
-	for i := range all {
-		all[i] = newOrder(i)
+	return s.dayOfEditedOrders(func(*message.Message) {})
+}
+
+// dayOfEditedOrders is day with a producer that edits each order before it publishes the order.
+func (s *shop) dayOfEditedOrders(edit func(order *message.Message)) []*message.Message {
+	s.t.Helper()
+
+	all := newOrders(orders)
+	for _, order := range all {
+		edit(order)
 	}
 
 	s.deliver(all[:wave]...)
@@ -229,6 +292,24 @@ func (s *shop) day() []*message.Message {
 	s.deliver(all...)
 
 	return all
+}
+
+// runDay runs a day with a handler, and returns its summary.
+func (s *shop) runDay(h message.NoPublishHandlerFunc) string {
+	s.t.Helper()
+	s.start(h)
+	s.day()
+
+	return s.summary()
+}
+
+// deliverInTurn delivers each message when the previous message is acked.
+func (s *shop) deliverInTurn(messages ...*message.Message) {
+	s.t.Helper()
+
+	for _, msg := range messages {
+		s.deliver(msg)
+	}
 }
 
 // deliver sends copies of the messages in order without waiting for acks, and sends the nacked messages again.
@@ -273,6 +354,15 @@ func (s *shop) deliverOnceFrom(source running.Broker, msg *message.Message) stri
 	return answerTo(sent)
 }
 
+// send delivers a copy of the message with the subscriber's context ctx, and returns that copy without waiting for its answer.
+func (s *shop) send(ctx context.Context, msg *message.Message) (sent *message.Message) {
+	sent = msg.Copy()
+	sent.SetContext(ctx)
+	s.source <- sent
+
+	return sent
+}
+
 // answerTo waits for the router's answer to a delivered message.
 func answerTo(sent *message.Message) string {
 	select {
@@ -288,6 +378,18 @@ func answerTo(sent *message.Message) string {
 // write adds a row to the table of effects, as a repository on ib.DB does.
 func (s *shop) write(ctx context.Context, effect string) error {
 	return s.pool.WriteEffect(ctx, s.repo, effect)
+}
+
+// exec runs a statement as a repository on ib.DB does.
+func (s *shop) exec(ctx context.Context, statement string, args ...any) error {
+	_, err := s.repo.ExecContext(ctx, statement, args...)
+
+	return err
+}
+
+// countEffects reads the table of effects as a repository on ib.DB does.
+func (s *shop) countEffects(ctx context.Context) (int, error) {
+	return guideNumber(ctx, s, "SELECT count(*) FROM "+s.db.Table("effects"))
 }
 
 // charge is a handler that writes the order's number.
@@ -309,7 +411,7 @@ func (s *shop) summary() string {
 		}
 	}
 
-	return fmt.Sprintf("%d effects, %d repeated, %d poisoned", len(effects), repeated, s.broker.distinct("poison"))
+	return fmt.Sprintf("%d effects, %d repeated, %d poisoned", len(effects), repeated, s.broker.Distinct("poison"))
 }
 
 // warnings returns the names of the logged warnings and failures that neither the outage nor the case explains.

@@ -105,18 +105,10 @@ func publishesCollected(s *shop) (message.HandlerMiddleware, func(context.Contex
 const hasTenant = "current_setting('app.tenant', true) = 'acme'"
 
 func setsATenant(s *shop) (message.HandlerMiddleware, func(context.Context, string) error) {
-	m := func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			if _, err := s.repo.ExecContext(msg.Context(), "SET LOCAL app.tenant = 'acme'"); err != nil {
-				return nil, err
-			}
-
-			return h(msg)
-		}
-	}
+	m := running.Before(func(msg *message.Message) error { return s.exec(msg.Context(), "SET LOCAL app.tenant = 'acme'") })
 
 	return m, func(ctx context.Context, effect string) error {
-		return errorOf(s.repo.ExecContext(ctx, "INSERT INTO "+s.db.Table("effects")+" (event) SELECT $1 WHERE "+hasTenant, effect))
+		return s.exec(ctx, "INSERT INTO "+s.db.Table("effects")+" (event) SELECT $1 WHERE "+hasTenant, effect)
 	}
 }
 
@@ -166,7 +158,7 @@ func (c insideMiddleware) run(t *testing.T, s *shop) string {
 	s.awaitNothingUnfinished()
 	stop()
 
-	return fmt.Sprint(s.db.Effects(t), ", ", s.broker.distinct("collected"), " outputs, ", len(testdb.Dead(t, s.ib)), " dead letters")
+	return fmt.Sprint(s.db.Effects(t), ", ", s.broker.Distinct("collected"), " outputs, ", len(testdb.Dead(t, s.ib)), " dead letters")
 }
 
 func (s *shop) requireNoTenant(ctx context.Context) {

@@ -71,8 +71,7 @@ func runAJobTwice(otherwise ...inbox.Option) func(*testing.T, *shop) string {
 			stop = s.startStoredBilling(func(msg *message.Message) error { return runJob(msg.Context(), j) })
 		} else {
 			s.openOrdinary(otherwise...)
-			s.router.AddConsumerHandler("billing", "orders", s.source, j.runPlainly)
-			stop = s.run()
+			stop = s.startCalm(j.runPlainly)
 		}
 
 		for range 2 {

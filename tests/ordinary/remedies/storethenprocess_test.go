@@ -53,8 +53,7 @@ func TestStoreThenProcess(t *testing.T) {
 			}
 
 			plain := s.addPlainNeighbour()
-			s.addSlowHandler(s.callThenWrite(pay, s.charge))
-			s.run()
+			s.startSlow(s.callThenWrite(pay, s.charge))
 
 			parcel := newOrder(-1)
 			plain.Deliver(t, parcel.Copy(), parcel.Copy())
@@ -99,9 +98,9 @@ func TestStoreThenProcess(t *testing.T) {
 
 			s.run()
 			s.storedDay()
-			require.Eventually(t, "the receipts", func() bool { return s.broker.distinct("receipts") >= orders })
+			require.Eventually(t, "the receipts", func() bool { return s.broker.Distinct("receipts") >= orders })
 
-			return fmt.Sprint("extra receipts: ", s.broker.distinct("receipts") > orders)
+			return fmt.Sprint("extra receipts: ", s.broker.Distinct("receipts") > orders)
 		},
 		problem: "extra receipts: true",
 		want:    "extra receipts: false",
@@ -110,14 +109,13 @@ func TestStoreThenProcess(t *testing.T) {
 		sections: []string{"docs/store-then-process.md#add-it"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
-			s.addSlowHandler(s.callThenWrite(func(msg *message.Message) error {
+			s.startSlow(s.callThenWrite(func(msg *message.Message) error {
 				if numberOf(msg) == 0 {
 					return inbox.ErrSkip
 				}
 
 				return nil
 			}, s.charge))
-			s.run()
 			s.storedDay()
 
 			return s.summary()
@@ -128,18 +126,17 @@ func TestStoreThenProcess(t *testing.T) {
 		sections: []string{"docs/store-then-process.md#intx"},
 		run: func(t *testing.T, s *shop) string {
 			s.openForSlowHandler()
-			s.addSlowHandler(func(msg *message.Message) error {
+			s.startSlow(func(msg *message.Message) error {
 				publish := s.troubled(func(msg *message.Message) error {
 					return s.events.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload))
 				})
 
 				return inbox.InTx(msg.Context(), func(*sql.Tx) error { return publish(msg) })
 			})
-			s.run()
 			s.storedDay()
-			require.Eventually(t, "the receipts", func() bool { return s.broker.distinct("receipts") >= orders })
+			require.Eventually(t, "the receipts", func() bool { return s.broker.Distinct("receipts") >= orders })
 
-			return fmt.Sprint("extra receipts: ", s.broker.distinct("receipts") > orders)
+			return fmt.Sprint("extra receipts: ", s.broker.Distinct("receipts") > orders)
 		},
 		want: "extra receipts: false",
 	}, {
@@ -191,12 +188,11 @@ func TestStoreThenProcess(t *testing.T) {
 		run: func(t *testing.T, s *shop) string {
 			s.pool.SetDuration(t, "CloseGrace", 10*time.Millisecond)
 			s.openForSlowHandler()
-			s.addSlowHandler(func(msg *message.Message) error {
+			stop := s.startSlow(func(msg *message.Message) error {
 				<-msg.Context().Done()
 
 				return msg.Context().Err()
 			})
-			stop := s.run()
 			all := s.day()
 			stop()
 
@@ -247,13 +243,20 @@ func (s *shop) addSlowHandler(h message.NoPublishHandlerFunc, opts ...inbox.Subs
 	s.t.Helper()
 
 	opts = append(s.retryOptions(inbox.WithConcurrency(16)), opts...)
-	sub, err := s.ib.Subscriber("billing", s.source, opts...)
-	require.OK(s.t, err)
+	sub := s.subscriber("billing", s.source, opts...)
 
 	s.router.AddMiddleware(s.middlewares...) // before the handler's own middlewares
 	s.middlewares = nil
 
 	return s.router.AddConsumerHandler("billing", "orders", sub, h)
+}
+
+// startSlow is addSlowHandler followed by run.
+func (s *shop) startSlow(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
+	s.t.Helper()
+	s.addSlowHandler(h, opts...)
+
+	return s.run()
 }
 
 // callThenWrite returns a handler that runs call, and then write in InTx. Each message's first write is rolled back.
@@ -271,10 +274,7 @@ func (s *shop) callThenWrite(call, write message.NoPublishHandlerFunc) message.N
 func (s *shop) storedDay() {
 	s.t.Helper()
 
-	all := make([]*message.Message, orders)
-	for i := range all {
-		all[i] = newOrder(i)
-	}
+	all := newOrders(orders)
 
 	for range 2 {
 		s.deliver(all...)

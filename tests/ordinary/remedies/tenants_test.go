@@ -41,11 +41,7 @@ func tenantInHook(t *testing.T, s *shop) string {
 	config, err := pgx.ParseConfig(s.pool.DSN)
 	require.OK(t, err)
 
-	hooked := *s.pool
-	hooked.DB = stdlib.OpenDB(*config, stdlib.OptionAfterConnect(hook), stdlib.OptionResetSession(hook))
-	t.Cleanup(func() { require.OK(t, hooked.Close()) })
-
-	s.pool = &hooked
+	s.pool = s.pool.WithPool(t, stdlib.OpenDB(*config, stdlib.OptionAfterConnect(hook), stdlib.OptionResetSession(hook)))
 	s.open()
 
 	insert := "INSERT INTO " + s.db.Table("effects") + " (event) SELECT $1::text WHERE current_setting('app.tenant') = 'acme'"

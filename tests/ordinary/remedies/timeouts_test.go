@@ -52,13 +52,6 @@ func TestSlowHandlersAndTimeouts(t *testing.T) {
 		problem:  "committed, with an error: true",
 		want:     "committed, with an error: false",
 	}, {
-		name:     "Subscriber beside web requests on SQLite",
-		sections: []string{"docs/sqlite.md#sqlite"},
-		engines:  []testdb.Engine{testdb.SQLite},
-		run:      func(t *testing.T, s *shop) string { return sqliteRemedy{subscriber: s.follows}.run(t, s) },
-		problem:  "the request is locked out",
-		want:     "the request has written",
-	}, {
 		name:     "one connection on SQLite",
 		sections: []string{"docs/sqlite.md#sqlite"},
 		engines:  []testdb.Engine{testdb.SQLite},
@@ -95,8 +88,7 @@ func outlastTimeout(_ *testing.T, s *shop) string {
 func outlastTxTimeoutWithoutAPoisonQueue(t *testing.T, s *shop) string {
 	s.openForASlowCall()
 	s.middlewares = []message.HandlerMiddleware{inbox.FailuresOnly(nil), s.ib.Middleware}
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.chargeSlowly)
-	s.run()
+	s.startCalm(s.chargeSlowly)
 
 	order, answers := newOrder(0), make([]string, 4)
 	for i := range answers {
@@ -110,7 +102,7 @@ func outlastTxTimeoutUnderAddHandler(t *testing.T, s *shop) string {
 	s.openForASlowCall()
 	s.startRetried(s.chargeSlowly, inbox.WithHandlerTimeout(require.Patience), inbox.WithMaxAttempts(2))
 	s.deliver(newOrder(0))
-	require.Eventually(t, "the event's end", func() bool { return len(s.db.Effects(t))+s.broker.distinct("poison") > 0 })
+	require.Eventually(t, "the event's end", func() bool { return len(s.db.Effects(t))+s.broker.Distinct("poison") > 0 })
 
 	return s.summary()
 }
@@ -144,10 +136,7 @@ func (r sqliteRemedy) run(t *testing.T, s *shop) string {
 	var source message.Subscriber = s.source
 
 	if r.subscriber {
-		stored, err := s.ib.Subscriber("billing", s.source)
-		require.OK(t, err)
-
-		source = stored
+		source = s.subscriber("billing", s.source)
 		s.middlewares = []message.HandlerMiddleware{inbox.RecordErrors}
 	}
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -130,8 +131,7 @@ func ordersInWatermillSQL(t *testing.T, db *testdb.DB) message.Subscriber {
 
 	pool := wsql.BeginnerFromStdSQL(db.DB)
 	subscriber, err := wsql.NewSubscriber(pool, config, nil)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+	running.CloseLater(t, subscriber, err)
 	require.OK(t, subscriber.SubscribeInitialize("orders"))
 
 	publisher, err := wsql.NewPublisher(pool, wsql.PublisherConfig{SchemaAdapter: config.SchemaAdapter}, nil)
@@ -148,7 +148,7 @@ func ordersInWatermillSQL(t *testing.T, db *testdb.DB) message.Subscriber {
 func commitHalfway(_ *testing.T, s *shop) string {
 	s.open()
 
-	return guideDay(s, func(msg *message.Message) error {
+	return s.runDay(func(msg *message.Message) error {
 		ctx := msg.Context()
 		charge := func(tx *sql.Tx) error { return s.pool.WriteEffect(ctx, tx, string(msg.Payload)) }
 

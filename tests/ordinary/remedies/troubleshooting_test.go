@@ -66,16 +66,14 @@ func setAnUnreadableMessageAside(t *testing.T, s *shop) string {
 	topic := "orders_" + watermill.NewULID()
 
 	producer, err := nats.NewDurablePublisher(address)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, producer.Close()) })
+	running.CloseLater(t, producer, err)
 	require.OK(t, producer.Publish(topic, message.NewMessage(watermill.NewUUID(), []byte("not gob"))))
 
 	subscriber, err := nats.NewSubscriber(wmnats.SubscriberConfig{
 		URL: address, QueueGroupPrefix: "billing", Unmarshaler: lenientGob{},
 		JetStream: wmnats.JetStreamConfig{DurablePrefix: "billing"},
 	}, running.Log(t))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+	running.CloseLater(t, subscriber, err)
 
 	s.open()
 	s.router.AddConsumerHandler("billing", topic, subscriber, func(msg *message.Message) error {
@@ -86,9 +84,9 @@ func setAnUnreadableMessageAside(t *testing.T, s *shop) string {
 		return s.charge(msg)
 	})
 	s.run()
-	require.Eventually(t, "the message is poisoned", func() bool { return s.broker.distinct("poison") > 0 })
+	require.Eventually(t, "the message is poisoned", func() bool { return s.broker.Distinct("poison") > 0 })
 
-	return string(s.broker.messages("poison")[0].Payload)
+	return string(s.broker.On("poison")[0].Payload)
 }
 
 func setOneMessageAsideUntilItsFix(_ *testing.T, s *shop) string {
@@ -109,7 +107,7 @@ func setOneMessageAsideUntilItsFix(_ *testing.T, s *shop) string {
 	before := s.summary()
 
 	fixed.Store(true)
-	s.deliver(s.broker.messages("poison")...)
+	s.deliver(s.broker.On("poison")...)
 
 	return before + ", then " + s.summary()
 }
@@ -128,7 +126,7 @@ func republishPoisonedAfterTheFix(_ *testing.T, s *shop) string {
 	s.day() // poisons each order twice
 
 	fixed.Store(true)
-	s.deliver(s.broker.messages("poison")...)
+	s.deliver(s.broker.On("poison")...)
 
 	return s.summary()
 }
@@ -143,7 +141,7 @@ func republishPoisonedWithAnID(_ *testing.T, s *shop) string {
 	s.deliver(anonymous)
 	s.day()
 
-	for _, poisoned := range s.broker.messages("poison") {
+	for _, poisoned := range s.broker.On("poison") {
 		named := poisoned.Copy()
 		named.UUID = watermill.NewUUID()
 		s.deliver(named)

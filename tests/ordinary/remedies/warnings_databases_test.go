@@ -53,10 +53,8 @@ func TestWorkBesideTheTransaction(t *testing.T) {
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			s.db.Exec(t, "ALTER TABLE "+s.db.Table("inbox")+" ADD CHECK (consumer IN ('billing', 'inbox'))")
-			s.start(s.charge)
-			s.day()
 
-			return s.summary()
+			return s.runDay(s.charge)
 		},
 		want: allOnce,
 	}})
@@ -90,10 +88,7 @@ func reportProgressBeforeInTx(t *testing.T, s *shop) string {
 	s.open()
 	s.middlewares = nil
 
-	subscriber, err := s.ib.Subscriber("billing", s.source)
-	require.OK(t, err)
-
-	s.router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+	s.startStoredBilling(func(msg *message.Message) error {
 		ctx := s.withoutTxIfFollowing(msg)
 
 		return errors.Join(
@@ -102,12 +97,11 @@ func reportProgressBeforeInTx(t *testing.T, s *shop) string {
 			inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) }),
 		)
 	})
-	s.run()
 	s.deliver(newOrder(0))
 	s.db.AwaitEmptyQueue(t)
 
 	return fmt.Sprintf("%d effects, %d messages, warnings %v",
-		len(s.db.Effects(t)), s.broker.distinct("progress"), s.warnings())
+		len(s.db.Effects(t)), s.broker.Distinct("progress"), s.warnings())
 }
 
 func depositDuringAWebRequest(t *testing.T, s *shop) string {
@@ -173,12 +167,9 @@ func waitForAnUnrelatedLock(t *testing.T, s *shop) string {
 	s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.ib.Middleware}
 
 	deposit := "UPDATE " + s.createLayersAccounts() + " SET balance = balance + 1"
-	request, err := s.db.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-	_, err = request.ExecContext(t.Context(), deposit)
-	require.OK(t, err)
+	request := s.db.Hold(t, deposit)
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if err := s.charge(msg); err != nil {
 			return err
 		}
@@ -187,11 +178,8 @@ func waitForAnUnrelatedLock(t *testing.T, s *shop) string {
 			time.AfterFunc(2*time.Second, func() { _ = request.Rollback() })
 		}
 
-		_, err := s.repo.ExecContext(inbox.WithoutTx(msg.Context()), deposit)
-
-		return err
+		return s.exec(inbox.WithoutTx(msg.Context()), deposit)
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	return s.summary()

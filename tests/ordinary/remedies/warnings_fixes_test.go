@@ -69,7 +69,6 @@ func TestFixesInWarnings(t *testing.T) {
 // SERIALIZABLE, where the first read also locks its row.
 func depositAfterReadingAndLocking(t *testing.T, s *shop) string {
 	accounts := s.createLayersAccounts()
-	s.db.Exec(t, "ALTER TABLE "+accounts+" ADD version INT DEFAULT 0")
 
 	balanceOf := "SELECT balance FROM " + accounts + " WHERE id = "
 
@@ -94,9 +93,7 @@ func depositAfterReadingAndLocking(t *testing.T, s *shop) string {
 			return err
 		}
 
-		_, err := s.repo.ExecContext(ctx, fmt.Sprintf("UPDATE %s SET balance = %d WHERE id = 1", accounts, balance+1))
-
-		return err
+		return s.exec(ctx, fmt.Sprintf("UPDATE %s SET balance = %d WHERE id = 1", accounts, balance+1))
 	})
 	s.deliver(newOrder(0), newOrder(1), newOrder(2), newOrder(3))
 
@@ -108,9 +105,7 @@ func depositAfterReadingAndLocking(t *testing.T, s *shop) string {
 // subscribeAsConsumer adds a handler with its own Subscriber, and returns its queue.
 func (s *shop) subscribeAsConsumer(consumer, effect string) running.Broker {
 	queue := running.NewBroker()
-	subscriber, err := s.ib.Subscriber(consumer, queue)
-	require.OK(s.t, err)
-
+	subscriber := s.subscriber(consumer, queue)
 	s.middlewares = nil
 	s.router.AddConsumerHandler(consumer, "orders", subscriber, func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
@@ -125,8 +120,7 @@ func nameBothSubscriptions(t *testing.T, s *shop) string {
 	handled := newOrder(0)
 	later := newOrder(1)
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	queue := old.subscribeAsConsumer("billing", "invoice")
 	stop := old.run()
 	queue.Deliver(t, handled.Copy())
@@ -149,17 +143,15 @@ func nameBothSubscriptions(t *testing.T, s *shop) string {
 	return s.summary()
 }
 
-func republishAfterRemovingInstantAck(t *testing.T, s *shop) string {
-	old := newShop(t, s.db, false)
-	old.open()
+func republishAfterRemovingInstantAck(_ *testing.T, s *shop) string {
+	old := s.openCareless()
 	old.middlewares = []message.HandlerMiddleware{unnoticed(middleware.InstantAck), old.ib.Middleware}
 
 	return s.republishOrderLostBy(old, old.charge, "already-acked")
 }
 
-func republishAfterRemovingOwnAck(t *testing.T, s *shop) string {
-	old := newShop(t, s.db, false)
-	old.open()
+func republishAfterRemovingOwnAck(_ *testing.T, s *shop) string {
+	old := s.openCareless()
 	old.middlewares = []message.HandlerMiddleware{old.ib.Middleware}
 
 	return s.republishOrderLostBy(old, old.ackDeliveredAndFail(), "lost-after-ack")
@@ -185,8 +177,7 @@ func (s *shop) republishOrderLostBy(old *shop, h message.NoPublishHandlerFunc, w
 func forgetAnOrderAckedUnderSubscriber(t *testing.T, s *shop) string {
 	order := newOrder(0)
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	queue := old.subscribeAsConsumer("billing", "invoice")
 	old.middlewares = []message.HandlerMiddleware{unnoticed(middleware.InstantAck), old.ib.Middleware}
 	stop := old.run()
@@ -198,8 +189,7 @@ func forgetAnOrderAckedUnderSubscriber(t *testing.T, s *shop) string {
 	s.open()
 
 	if s.follows {
-		_, err := s.ib.Forget(t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: order.UUID})
-		require.OK(t, err)
+		s.forgetBillingOf(order)
 	}
 
 	queue = s.subscribeAsConsumer("billing", "invoice")
@@ -218,13 +208,9 @@ func copyABalanceInATrigger(t *testing.T, s *shop) string {
 	s.db.Exec(t, "CREATE TRIGGER "+s.db.Table("fill")+" BEFORE INSERT ON "+statements+" FOR EACH ROW BEGIN "+
 		"DECLARE seen int; SELECT balance INTO seen FROM "+accounts+" WHERE id = 1; SET NEW.balance = seen; END")
 
-	if s.follows {
-		s.open(inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))
-	} else {
-		s.open()
-	}
+	s.open(s.ifFollowing(inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))...)
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		ctx := msg.Context()
 		read := s.repo.QueryRowContext(ctx, "SELECT balance FROM "+accounts+" WHERE id = 2").Scan(new(int))
 		_, deposit := s.db.ExecContext(t.Context(), "UPDATE "+accounts+" SET balance = 7 WHERE id = 1")
@@ -232,7 +218,6 @@ func copyABalanceInATrigger(t *testing.T, s *shop) string {
 
 		return errors.Join(read, deposit, insert)
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint(s.db.Lines(t, "SELECT balance FROM "+statements))

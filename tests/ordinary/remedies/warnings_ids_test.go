@@ -8,6 +8,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -29,7 +30,7 @@ func TestIdentitiesInWarnings(t *testing.T) {
 	}, {
 		name:     "the old source for other topics",
 		sections: []string{"docs/warnings.md#lines-about-kafka"},
-		run:      reuseAnOffset(inbox.WithSource(func(*message.Message) string { return "orders-2" })),
+		run:      reuseAnOffset(fixture.Source("orders-2")),
 		problem:  "3 effects, 1 repeated, 0 poisoned",
 		want:     "3 effects, 0 repeated, 0 poisoned",
 	}, {
@@ -103,13 +104,12 @@ func reuseAnOffset(mistaken ...inbox.Option) func(*testing.T, *shop) string {
 	}
 }
 
-func keepTheDefaultIDsInUse(t *testing.T, s *shop) string {
+func keepTheDefaultIDsInUse(_ *testing.T, s *shop) string {
 	handled := []*message.Message{newOrder(0), newOrder(1), newOrder(2)}
 	handled[0].Metadata = message.Metadata{"event_id": "first", "ce_id": "unused"}
 	handled[1].Metadata = message.Metadata{"ce_id": "second"}
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	stop := old.start(old.charge)
 	old.deliver(handled...)
 	stop()
@@ -159,7 +159,7 @@ func undoAChangedSource(t *testing.T, s *shop) string {
 
 	for i, source := range []string{"orders", "mistake"} {
 		old := newShop(t, s.db, false)
-		old.open(inbox.WithSource(func(*message.Message) string { return source }))
+		old.open(fixture.Source(source))
 		stop := old.start(old.charge)
 		old.deliver(both[i])
 		stop()
@@ -206,7 +206,7 @@ func postponeBesideAnotherHandler(t *testing.T, s *shop) string {
 	s.deliver(order)
 	parcels.Deliver(t, order.Copy())
 
-	for _, later := range s.broker.messages("orders") {
+	for _, later := range s.broker.On("orders") {
 		s.deliver(later)
 		parcels.Deliver(t, later.Copy())
 	}

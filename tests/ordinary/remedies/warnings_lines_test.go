@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -47,7 +48,7 @@ func (c sourceChange) run(t *testing.T, s *shop) string {
 
 	before := newOrder(0)
 	between := newOrder(1)
-	opts := []inbox.Option{inbox.WithSource(func(*message.Message) string { return c.source })}
+	opts := []inbox.Option{fixture.Source(c.source)}
 
 	s.deployUntilRegistered(before)
 	changed := s.deployUntilRegistered(between, opts...)
@@ -113,13 +114,7 @@ func TestTheLineOfAFailureAfterAnAck(t *testing.T) {
 func (s *shop) ackDeliveredAndFail() message.NoPublishHandlerFunc {
 	var delivered atomic.Pointer[message.Message]
 
-	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			delivered.Store(msg)
-
-			return h(msg)
-		}
-	})
+	s.router.AddMiddleware(beforeEachCall(delivered.Store))
 
 	return func(*message.Message) error {
 		delivered.Load().Ack()
@@ -131,17 +126,16 @@ func (s *shop) ackDeliveredAndFail() message.NoPublishHandlerFunc {
 func republishBesideAPoisonCopy(t *testing.T, s *shop) string {
 	order := newOrder(0)
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	stop := old.start(old.ackDeliveredAndFail())
 	old.deliver(order)
-	require.Eventually(t, "the poison copy", func() bool { return old.broker.distinct("poison") == 1 })
+	require.Eventually(t, "the poison copy", func() bool { return old.broker.Distinct("poison") == 1 })
 	stop()
 	require.Equal(t, "lines that mention the copy", len(old.log.Warnings("lost-after-ack")), 1)
 
 	s.open()
 	s.start(s.charge)
-	s.deliver(old.broker.messages("poison")...)
+	s.deliver(old.broker.On("poison")...)
 	require.Equal(t, "effects of the copy", len(s.db.Effects(t)), 1)
 
 	if !s.follows {

@@ -33,9 +33,7 @@ func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
 		router.AddMiddleware(middlewares...)
 		router.AddMiddleware(ib.Middleware)
 		router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
-			tx, _ := inbox.TxFromContext(msg.Context())
-
-			return db.WriteEffect(msg.Context(), tx, msg.UUID)
+			return db.WriteEffectInTx(msg.Context(), msg.UUID)
 		})
 		stop = running.Run(t, router)
 		orders.DeliverIDs(t, "e1")
@@ -43,15 +41,9 @@ func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
 		return stop
 	}
 
-	stop := deliverBehind(func(h message.HandlerFunc) message.HandlerFunc {
-		return func(msg *message.Message) ([]*message.Message, error) {
-			if err := inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil }); err != nil {
-				return nil, err
-			}
-
-			return h(msg)
-		}
-	})
+	stop := deliverBehind(running.Before(func(msg *message.Message) error {
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
+	}))
 
 	require.Eventually(t, "the loss is logged", func() bool { return log.Count("lost-before-handler") > 0 })
 	stop()
@@ -62,6 +54,5 @@ func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
 	require.OK(t, err)
 
 	deliverBehind()
-	db.AwaitEmptyQueue(t)
-	db.RequireOnce(t, "e1")
+	db.AwaitOnce(t, "e1")
 }

@@ -44,11 +44,6 @@ func TestProceduresInWarnings(t *testing.T) {
 	}})
 }
 
-func (s *shop) forgetBillingOf(order *message.Message) {
-	_, err := s.ib.Forget(s.t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: order.UUID})
-	require.OK(s.t, err)
-}
-
 // splitTheInboxOfTwoServices has two services with a consumer "billing". Each service has skipped one of two orders.
 func splitTheInboxOfTwoServices(t *testing.T, s *shop) string {
 	names := []string{"invoices", "parcels"}
@@ -63,15 +58,14 @@ func splitTheInboxOfTwoServices(t *testing.T, s *shop) string {
 	}
 
 	for i, name := range names {
-		old := newShop(t, s.db, false)
-		old.open()
+		old := s.openCareless()
 		serve(old, name, both[:i+1]...)
 	}
 
 	s.open()
 
 	for i, name := range names {
-		service := newShop(t, s.db, s.follows)
+		service := s.newInstance()
 		service.open(inbox.WithTable(s.db.Schema + "." + name))
 
 		// `inbox copy --stopped` makes these two calls.
@@ -92,8 +86,7 @@ func splitTheInboxOfTwoServices(t *testing.T, s *shop) string {
 func undoHalfAnOrder(t *testing.T, s *shop) string {
 	order := newOrder(0)
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	old.middlewares = append(old.middlewares, middleware.NewIgnoreErrors([]error{errFirstAttempt}).Middleware)
 	stop := old.start(old.charge)
 	old.deliver(order)
@@ -117,34 +110,26 @@ func undoHalfAnOrder(t *testing.T, s *shop) string {
 	return s.summary()
 }
 
-// stoppableBroker lets a test end the subscription from the broker's side.
-type stoppableBroker struct {
-	running.Broker
-	stop chan context.CancelFunc
-}
-
-func (b stoppableBroker) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	b.stop <- cancel
-
-	return b.Broker.Subscribe(ctx, topic)
-}
-
 func restartAfterTheSubscriberStopped(t *testing.T, s *shop) string {
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	old.middlewares = nil
 
-	source := stoppableBroker{Broker: old.source, stop: make(chan context.CancelFunc, 1)}
-	subscriber, err := old.ib.Subscriber("billing", source,
-		inbox.WithMaxAttempts(1000), inbox.WithBackoff(time.Second, time.Second))
-	require.OK(t, err)
+	// The test ends the subscription from the broker's side.
+	stops := make(chan context.CancelFunc, 1)
+	source := running.SubscriberFunc(func(ctx context.Context, topic string) (<-chan *message.Message, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		stops <- cancel
 
+		return old.source.Subscribe(ctx, topic)
+	})
+
+	subscriber := old.subscriber("billing", source,
+		inbox.WithMaxAttempts(1000), inbox.WithBackoff(time.Second, time.Second))
 	old.router.AddConsumerHandler("billing", "orders", subscriber, func(*message.Message) error { return errFirstAttempt })
 	stop := old.run()
 	old.deliver(newOrder(0))
 
-	stopBroker := require.Await(t, "the subscription", source.stop)
+	stopBroker := require.Await(t, "the subscription", stops)
 	stopBroker()
 	old.awaitWarning("subscriber-stopped")
 	stop()
@@ -164,8 +149,7 @@ func eraseAnUnlinkedCollisionLetter(t *testing.T, s *shop) string {
 	s.open()
 	s.middlewares = nil
 
-	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.charge, inbox.WithCollisionDeadLetters())
-	require.OK(t, err)
+	s.addRetried(s.charge, inbox.WithCollisionDeadLetters())
 
 	s.run()
 	s.deliver(message.NewMessage("order", []byte("Alice has ordered")))
@@ -173,7 +157,7 @@ func eraseAnUnlinkedCollisionLetter(t *testing.T, s *shop) string {
 	testdb.AwaitDead(t, s.ib, 1)
 	s.db.Exec(t, "DELETE FROM "+s.db.Table("inbox_steps")) // as if the role had not been allowed to insert the link
 
-	_, err = s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "order"}))
+	_, err := s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "order"}))
 	require.OK(t, err)
 
 	if s.follows {

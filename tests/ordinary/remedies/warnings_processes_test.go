@@ -22,8 +22,7 @@ func TestAMissingConsumerInAnotherProcess(t *testing.T) {
 }
 
 func startTwoProcessesOnOneTopic(t *testing.T, billing *shop) string {
-	shipping := newShop(t, billing.db, billing.follows)
-	shipping.isOrdinary = billing.isOrdinary
+	shipping := billing.newInstance()
 
 	start := func(s *shop, name string) {
 		s.pool.SetDuration(t, "Settle", 50*time.Millisecond)

@@ -54,11 +54,7 @@ func (s *shop) awaitWarning(name string) {
 
 // startPartsOfBilling runs a handler for each name. The first handler writes invoices, and the second parcels.
 func (s *shop) startPartsOfBilling(names ...string) (sources []running.Broker, stop func()) {
-	s.open(inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
-		ev.Consumer = "billing"
-
-		return ev, true
-	}))
+	s.open(formerly("billing"))
 
 	for i, effect := range []string{"invoice", "parcel"} {
 		sources = append(sources, running.NewBroker())
@@ -97,8 +93,7 @@ func renameTheHandlerWithTheOldName(t *testing.T, s *shop) string {
 }
 
 func republishAfterMovingTimeout(t *testing.T, s *shop) string {
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	old.middlewares = []message.HandlerMiddleware{old.poisonQueue, middleware.Timeout(time.Second), old.ib.Middleware}
 	stop := old.start(old.charge)
 
@@ -113,7 +108,7 @@ func republishAfterMovingTimeout(t *testing.T, s *shop) string {
 	s.start(s.charge)
 
 	if s.follows {
-		s.deliver(old.broker.messages("poison")...)
+		s.deliver(old.broker.On("poison")...)
 	}
 
 	return s.summary()
@@ -127,15 +122,14 @@ func republishSkippedOutput(t *testing.T, s *shop) string {
 		}, nil
 	}
 
-	producer := newShop(t, s.db, false)
-	producer.open()
+	producer := s.openCareless()
 	producer.router.AddHandler("checkout", "carts", producer.source, "orders", producer.broker, split)
 	stop := producer.run()
 	producer.deliver(newOrder(0))
 	producer.awaitWarning("shared-output-ids")
 	stop()
 
-	outputs := producer.broker.messages("orders")
+	outputs := producer.broker.On("orders")
 	require.Equal(t, "outputs", len(outputs), 2)
 
 	s.expected = []string{"id-collision"}
@@ -160,8 +154,7 @@ func restoreWriteLostInOnce(t *testing.T, s *shop) string {
 	record := s.db.Table("record")
 	s.db.Exec(t, "CREATE FUNCTION "+record+"(text) RETURNS void LANGUAGE sql AS $$"+s.db.InsertEffect()+"$$")
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	stop := old.start(func(msg *message.Message) error {
 		_, err := inbox.Once(msg.Context(), "pay", func(ctx context.Context) ([]byte, error) {
 			_, err := old.repo.ExecContext(ctx, "SELECT "+record+"($1)", string(msg.Payload))

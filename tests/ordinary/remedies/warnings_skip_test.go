@@ -99,7 +99,7 @@ func skipStored(t *testing.T, s *shop, h message.NoPublishHandlerFunc) string {
 func skipSummary(t *testing.T, s *shop) string {
 	s.deliver(newOrder(0), newOrder(1), newOrder(2))
 	s.db.AwaitEmptyQueue(t)
-	require.Equal(t, "poisoned messages", s.broker.distinct("poison"), 0)
+	require.Equal(t, "poisoned messages", s.broker.Distinct("poison"), 0)
 
 	return fmt.Sprintf("%d effects, %d warnings", len(s.db.Effects(t)), len(s.log.Warnings("record-errors-inside")))
 }

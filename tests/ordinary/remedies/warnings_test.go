@@ -86,7 +86,7 @@ func ignoreOneOrdersError(_ *testing.T, s *shop) string {
 		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, ignore, s.ib.Middleware, s.timeout}
 	}
 
-	s.start(func(msg *message.Message) error {
+	return s.runDay(func(msg *message.Message) error {
 		err := s.charge(msg)
 		if err == nil && numberOf(msg) == 0 {
 			return errCancelled
@@ -94,9 +94,6 @@ func ignoreOneOrdersError(_ *testing.T, s *shop) string {
 
 		return err
 	})
-	s.day()
-
-	return s.summary()
 }
 
 func recoverHiddenFailures(t *testing.T, s *shop) string {
@@ -121,8 +118,7 @@ func recoverHiddenFailures(t *testing.T, s *shop) string {
 
 	for _, order := range failed {
 		if s.follows {
-			_, err := s.ib.Forget(t.Context(), inbox.Event{Consumer: "billing", Source: "orders", ID: order.UUID})
-			require.OK(t, err)
+			s.forgetBillingOf(order)
 		}
 
 		s.deliver(order)
@@ -186,7 +182,7 @@ func publishCopiesToOwnTopic(_ *testing.T, s *shop) string {
 		return s.events.Publish("orders", later)
 	})
 	s.day()
-	s.deliver(s.broker.messages("orders")...)
+	s.deliver(s.broker.On("orders")...)
 
 	return s.summary()
 }
@@ -196,9 +192,6 @@ func writeAndPublishInsideInTx(t *testing.T, s *shop) string {
 	s.open()
 	s.middlewares = []message.HandlerMiddleware{inbox.RecordErrors}
 
-	subscriber, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
-	require.OK(t, err)
-
 	bill := s.troubled(func(msg *message.Message) error {
 		invoice := message.NewMessage(watermill.NewUUID(), msg.Payload)
 		invoice.SetContext(msg.Context())
@@ -206,23 +199,20 @@ func writeAndPublishInsideInTx(t *testing.T, s *shop) string {
 		return errors.Join(s.events.Publish("invoices", invoice), s.charge(msg))
 	})
 
-	s.router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+	s.startStoredBilling(func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return bill(msg) })
-	})
-	s.run()
+	}, s.retryOptions()...)
 	s.day()
 	s.db.AwaitEmptyQueue(t)
-	require.Eventually(t, "the invoices are out", func() bool { return s.broker.distinct("invoices") >= orders })
+	s.awaitOutputs()
 
-	return fmt.Sprintf("%s, %d invoices", s.summary(), s.broker.distinct("invoices"))
+	return s.outputSummary()
 }
 
 func chargeBesideOpenBreaker(t *testing.T, s *shop) string {
 	t.Helper()
 	s.open()
-	s.middlewares = []message.HandlerMiddleware{
-		inbox.FailuresOnly(s.poisonQueue), inbox.PlainOnly(s.retry), s.ib.Middleware, inbox.PlainOnly(s.timeout),
-	}
+	s.skipRetryingMiddlewares()
 
 	opened := make(chan struct{})
 	breaker := middleware.NewCircuitBreaker(gobreaker.Settings{
@@ -256,8 +246,7 @@ func readRatesAroundALock(t *testing.T, s *shop) string {
 	t.Helper()
 
 	for _, table := range []string{"rates", "holds"} {
-		_, err := s.db.ExecContext(t.Context(), "CREATE TABLE "+s.db.Schema+"."+table+" (amount INT)")
-		require.OK(t, err)
+		s.db.Exec(t, "CREATE TABLE "+s.db.Schema+"."+table+" (amount INT)")
 	}
 
 	count := func(ctx context.Context, from string) error {
@@ -266,10 +255,7 @@ func readRatesAroundALock(t *testing.T, s *shop) string {
 
 	s.open()
 	s.start(func(msg *message.Message) error {
-		unrelated := msg.Context()
-		if s.follows {
-			unrelated = inbox.WithoutTx(unrelated)
-		}
+		unrelated := s.withoutTxIfFollowing(msg)
 
 		return errors.Join(
 			count(unrelated, "rates"),

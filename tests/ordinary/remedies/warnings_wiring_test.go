@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -108,11 +109,10 @@ func receiveSpanIDs(t *testing.T, s *shop) string {
 	return s.summary()
 }
 
-func billBesideAnotherInbox(t *testing.T, s *shop) string {
+func billBesideAnotherInbox(_ *testing.T, s *shop) string {
 	s.open()
 
-	used := newShop(t, s.db, false)
-	used.open()
+	used := s.openCareless()
 
 	if s.follows {
 		used = s
@@ -126,17 +126,7 @@ func billBesideAnotherInbox(t *testing.T, s *shop) string {
 	})
 	s.deliver(newOrder(0))
 
-	return fmt.Sprintf("%s, %d invoices", s.summary(), used.broker.distinct("invoices"))
-}
-
-// startStoredBilling is start behind a Subscriber.
-func (s *shop) startStoredBilling(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
-	stored, err := s.ib.Subscriber("billing", s.source, opts...)
-	require.OK(s.t, err)
-
-	s.router.AddConsumerHandler("billing", "orders", stored, h)
-
-	return s.run()
+	return fmt.Sprintf("%s, %d invoices", s.summary(), used.broker.Distinct("invoices"))
 }
 
 func writeTwiceWithInTx(t *testing.T, s *shop) string {
@@ -165,8 +155,7 @@ func requeueAfterKeepingTheContext(t *testing.T, s *shop) string {
 			return func(msg *message.Message) ([]*message.Message, error) { return h(copyOf(msg)) }
 		}
 
-		service.open(inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-			inbox.WithSource(func(*message.Message) string { return "orders" }))
+		service.open(fixture.Consumer("billing"), fixture.Source("orders"))
 		service.middlewares = []message.HandlerMiddleware{inbox.RecordErrors, copying, service.ib.Middleware}
 
 		return service.startStoredBilling(service.charge, inbox.WithMaxAttempts(1))
@@ -186,8 +175,7 @@ func requeueAfterKeepingTheContext(t *testing.T, s *shop) string {
 
 // summaryAfterRequeuing requeues the only dead letter, and waits for its handler.
 func (s *shop) summaryAfterRequeuing() string {
-	_, err := s.ib.Requeue(s.t.Context(), testdb.Dead(s.t, s.ib)[0].Key)
-	require.OK(s.t, err)
+	s.requeue(testdb.Dead(s.t, s.ib)[0].Key)
 	s.db.AwaitEmptyQueue(s.t)
 
 	return s.summary()
@@ -196,8 +184,7 @@ func (s *shop) summaryAfterRequeuing() string {
 func raiseTheHandlerTimeout(t *testing.T, s *shop) string {
 	const tooShort = 50 * time.Millisecond
 
-	old := newShop(t, s.db, false)
-	old.open()
+	old := s.openCareless()
 	stop := old.startRetried(func(msg *message.Message) error {
 		<-msg.Context().Done()
 
@@ -205,7 +192,7 @@ func raiseTheHandlerTimeout(t *testing.T, s *shop) string {
 	}, inbox.WithHandlerTimeout(tooShort), inbox.WithMaxAttempts(1))
 	old.deliver(newOrder(0))
 	old.awaitWarning("handler-timed-out")
-	require.Eventually(t, "the poison copy", func() bool { return old.broker.distinct("poison") == 1 })
+	require.Eventually(t, "the poison copy", func() bool { return old.broker.Distinct("poison") == 1 })
 	stop()
 
 	s.open()

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -90,8 +89,7 @@ func (m slowMove) run(t *testing.T, s *shop) string {
 	}
 
 	source := running.NewPubSub(t)
-	stored, err := s.ib.Subscriber("billing", source, opts...)
-	require.OK(t, err)
+	stored := s.subscriber("billing", source, opts...)
 
 	var waitsInTx atomic.Bool
 
@@ -104,38 +102,25 @@ func (m slowMove) run(t *testing.T, s *shop) string {
 		}
 
 		if m.withoutInTx {
-			return invoiceAndFailOnce(s, msg)
+			return s.bill(msg)
 		}
 
-		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return invoiceAndFailOnce(s, msg) })
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.bill(msg) })
 	})
 	stop := s.run()
 
 	require.OK(t, source.Publish("orders", newOrder(0), newOrder(1)))
 	testdb.AwaitDead(t, s.ib, 1)
-	require.Eventually(t, "the invoice", func() bool { return s.broker.distinct("invoices") > 0 })
+	require.Eventually(t, "the invoice", func() bool { return s.broker.Distinct("invoices") > 0 })
 	require.Eventually(t, "only the dead letter is stored", func() bool { return s.db.Count(t, "inbox_payloads") == 1 })
 
 	if !m.withoutPoisonQueue {
-		require.Eventually(t, "the poison copy", func() bool { return s.broker.distinct("poison") > 0 })
+		require.Eventually(t, "the poison copy", func() bool { return s.broker.Distinct("poison") > 0 })
 	}
 
 	stop()
 
-	return fmt.Sprintf("%s, %d invoices, waits in a transaction: %t", s.summary(), s.broker.distinct("invoices"), waitsInTx.Load())
-}
-
-func invoiceAndFailOnce(s *shop, msg *message.Message) error {
-	if err := s.charge(msg); err != nil {
-		return err
-	}
-
-	invoice := message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload)
-	if err := s.events.Publish("invoices", invoice); err != nil {
-		return err
-	}
-
-	return s.failOnce(msg)
+	return fmt.Sprintf("%s, %d invoices, waits in a transaction: %t", s.summary(), s.broker.Distinct("invoices"), waitsInTx.Load())
 }
 
 func deleteCopiedID(_ *testing.T, s *shop) string {
@@ -145,20 +130,14 @@ func deleteCopiedID(_ *testing.T, s *shop) string {
 }
 
 func ignoreCopiedID(_ *testing.T, s *shop) string {
-	var opts []inbox.Option
-	if s.follows {
-		opts = append(opts, inbox.WithEventID(func(msg *message.Message) string { return msg.UUID }))
-	}
-
-	s.open(opts...)
+	s.open(s.ifFollowing(inbox.WithEventID(func(msg *message.Message) string { return msg.UUID }))...)
 
 	return deliverWithCopiedMetadata(s, false)
 }
 
 // deliverWithCopiedMetadata is a producer that splits a basket into orders, each with a new UUID.
 func deliverWithCopiedMetadata(s *shop, deletesID bool) string {
-	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
-	s.run()
+	s.startCalm(s.charge)
 
 	basket := message.Metadata{"event_id": "basket-1"}
 
@@ -229,8 +208,8 @@ func readPoisonFromAFixedQueue(t *testing.T, s *shop) string {
 	subscriber.deliver(t, newOrder(0), newOrder(1))
 
 	// On a shared queue, a copy can return to billing, which poisons it again.
-	for i := 0; i < len(s.broker.messages("poison")); i++ {
-		poisonSubscriber.deliver(t, s.broker.messages("poison")[i].Copy())
+	for i := 0; i < len(s.broker.On("poison")); i++ {
+		poisonSubscriber.deliver(t, s.broker.On("poison")[i].Copy())
 	}
 
 	return fmt.Sprint(s.db.Effects(t))

@@ -16,6 +16,7 @@ import (
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestWiringMiddlewares(t *testing.T) {
@@ -114,12 +115,12 @@ func guideAllMiddlewares(t *testing.T, s *shop) string {
 	s.run()
 	all := s.day()
 
-	for _, invoice := range s.broker.messages("invoices") {
+	for _, invoice := range s.broker.On("invoices") {
 		want := middleware.MessageCorrelationID(all[numberOf(invoice)])
 		require.Equal(t, "the correlation id", middleware.MessageCorrelationID(invoice), want)
 	}
 
-	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.distinct("invoices"))
+	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.Distinct("invoices"))
 }
 
 func guideOwnRetry(_ *testing.T, s *shop) string {
@@ -139,7 +140,7 @@ func guideOwnRetry(_ *testing.T, s *shop) string {
 		}
 	}, s.follows)
 
-	return fmt.Sprint("repeated writes: ", guideDay(s, s.charge) != allOnce)
+	return fmt.Sprint("repeated writes: ", s.runDay(s.charge) != allOnce)
 }
 
 // guideBreaker has a breaker that any error but errFirstAttempt opens.
@@ -152,7 +153,7 @@ func guideBreaker(_ *testing.T, s *shop) string {
 	})
 	guideInsert(s, breaker.Middleware, s.follows)
 
-	return guideDay(s, s.charge)
+	return s.runDay(s.charge)
 }
 
 func guideTimeout(_ *testing.T, s *shop) string {
@@ -162,7 +163,7 @@ func guideTimeout(_ *testing.T, s *shop) string {
 		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, middleware.Timeout(s.outage.length / 3), s.ib.Middleware}
 	}
 
-	return fmt.Sprint("poisoned: ", guideDay(s, s.charge) != allOnce)
+	return fmt.Sprint("poisoned: ", s.runDay(s.charge) != allOnce)
 }
 
 // guideOwnTransaction has a middleware that fails instead of each message's first commit.
@@ -201,14 +202,13 @@ func guideOwnTransaction(_ *testing.T, s *shop) string {
 		}
 	}, !s.follows)
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if s.follows && numberOf(msg) >= wave {
 			s.outage.begin()
 		}
 
 		return s.pool.WriteEffect(msg.Context(), msg.Context().Value(txKey{}).(*sql.Tx), string(msg.Payload))
 	})
-	s.run()
 	s.day()
 
 	return s.summary()
@@ -238,15 +238,14 @@ func guideCollectedEvents(_ *testing.T, s *shop) string {
 		}
 	}, !s.follows)
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		*msg.Context().Value(eventsKey{}).(*[]byte) = msg.Payload
 
 		return s.charge(msg)
 	})
-	s.run()
 	s.day()
 
-	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.distinct("invoices"))
+	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.Distinct("invoices"))
 }
 
 // guideSeenKeys replaces the Deduplicator's default repository, whose goroutine never ends.
@@ -271,7 +270,7 @@ func guideDeduplicator(_ *testing.T, s *shop) string {
 		guideInsert(s, unnoticed(deduplicator.Middleware), true)
 	}
 
-	return guideDay(s, s.charge)
+	return s.runDay(s.charge)
 }
 
 func guideInstantAck(t *testing.T, s *shop) string {
@@ -286,4 +285,13 @@ func guideInstantAck(t *testing.T, s *shop) string {
 	stop()
 
 	return fmt.Sprint(len(s.db.Effects(t)), " effects")
+}
+
+// beforeEachCall is running.Before for a function that cannot fail.
+func beforeEachCall(fn func(msg *message.Message)) message.HandlerMiddleware {
+	return running.Before(func(msg *message.Message) error {
+		fn(msg)
+
+		return nil
+	})
 }

@@ -57,7 +57,7 @@ func publishUnderALock(t *testing.T, s *shop, hasOutbox bool) []int {
 	sending, overtaken := make(chan struct{}), make(chan struct{})
 	beginSending := sync.OnceFunc(func() { close(sending) })
 
-	s.broker.check = func(_ string, msg *message.Message) error {
+	s.broker.Check = func(_ string, msg *message.Message) error {
 		// On MariaDB, a forwarder that waits would block the second handler.
 		blocksHandlers := hasOutbox && s.db.Engine == testdb.MySQL
 
@@ -83,8 +83,8 @@ func publishUnderALock(t *testing.T, s *shop, hasOutbox bool) []int {
 		addOrderTrigger(t, s)
 	}
 
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
-		return inRepository(msg.Context(), s, func(tx *sql.Tx) error {
+	s.startCalm(func(msg *message.Message) error {
+		return s.inLayersTx(msg.Context(), nil, func(tx *sql.Tx) error {
 			version, err := raiseVersion(msg.Context(), s, tx, "0")
 			if err != nil {
 				return err
@@ -93,7 +93,6 @@ func publishUnderALock(t *testing.T, s *shop, hasOutbox bool) []int {
 			return publishVersion(msg.Context(), tx, publisher, "0", version)
 		})
 	})
-	s.run()
 
 	s.source <- newOrder(0)
 
@@ -109,21 +108,6 @@ func createVersions(t *testing.T, s *shop) {
 	t.Helper()
 	s.db.Exec(t, "CREATE TABLE "+s.db.Table("accounts")+" (id INT PRIMARY KEY, version INT)")
 	s.db.Exec(t, "INSERT INTO "+s.db.Table("accounts")+" VALUES (0, 0), (1, 0)")
-}
-
-// inRepository runs fn in a transaction of ib.DB.
-func inRepository(ctx context.Context, s *shop, fn func(*sql.Tx) error) error {
-	tx, err := s.repo.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer tx.Rollback() //nolint:errcheck // does nothing after the commit
-
-	if err := fn(tx); err != nil {
-		return err
-	}
-
-	return tx.Commit()
 }
 
 func raiseVersion(ctx context.Context, s *shop, tx *sql.Tx, account string) (version int, err error) {
@@ -156,9 +140,9 @@ func awaitVersions(t *testing.T, s *shop, account string, count int) (versions [
 	t.Helper()
 
 	topic := "account-" + account
-	require.Eventually(t, "every version arrives", func() bool { return s.broker.distinct(topic) >= count })
+	require.Eventually(t, "every version arrives", func() bool { return s.broker.Distinct(topic) >= count })
 
-	for _, msg := range s.broker.messages(topic) {
+	for _, msg := range s.broker.On(topic) {
 		versions = append(versions, numberOf(msg))
 	}
 

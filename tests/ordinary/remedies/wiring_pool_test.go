@@ -87,13 +87,12 @@ func insertBesideALockedRow(t *testing.T, s *shop) string {
 	var insertErr error
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		err := s.repo.QueryRowContext(msg.Context(), "SELECT balance FROM "+accounts+" WHERE id = 1 "+lock).Scan(new(int))
 		_, insertErr = s.db.ExecContext(t.Context(), "SET LOCAL lock_timeout = 500; INSERT INTO "+payments+" VALUES (1)")
 
 		return err
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	return fmt.Sprint("the insert has waited: ", insertErr != nil)
@@ -104,7 +103,7 @@ func queueAJobForAWorker(t *testing.T, s *shop) string {
 	jobs := make(chan context.Context, 1)
 
 	s.open()
-	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+	s.startCalm(func(msg *message.Message) error {
 		if s.follows {
 			inbox.AfterCommit(msg.Context(), func(ctx context.Context) { jobs <- ctx })
 		} else {
@@ -113,7 +112,6 @@ func queueAJobForAWorker(t *testing.T, s *shop) string {
 
 		return nil
 	})
-	s.run()
 	s.deliver(newOrder(0))
 
 	_ = s.write(require.Await(t, "the job", jobs), "job") // the worker only logs its error
