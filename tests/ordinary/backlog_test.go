@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -78,11 +79,9 @@ func (b backlog) run(t *testing.T, s *service) {
 }
 
 // offerAll spreads events over the instances, and offers all of them at once. The result is nil if all are acked.
-func offerAll(ctx context.Context, count int, instances ...instance) chan error {
-	result := make(chan error, 1)
-
-	go func() {
-		result <- running.Concurrently(count, func(event int) error {
+func offerAll(ctx context.Context, count int, instances ...instance) <-chan error {
+	return running.Go(func() error {
+		return running.Concurrently(count, func(event int) error {
 			acked := instances[event%len(instances)].offer(ctx, event)
 			if !acked {
 				return fmt.Errorf("event %d was nacked", event)
@@ -90,9 +89,7 @@ func offerAll(ctx context.Context, count int, instances ...instance) chan error 
 
 			return nil
 		})
-	}()
-
-	return result
+	})
 }
 
 func never(middleware.RetryParams) bool { return false }
@@ -106,14 +103,8 @@ func (b backlog) runWithAddHandler(t *testing.T, db *testdb.DB) {
 	ib := db.New(t, s.options...)
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
-	in := &instance{router: running.NewRouter(t), orders: running.NewBroker()}
 	handle := s.callAndBook(&repository{DB: ib.DB(), tables: db})
-
-	_, err := ib.AddConsumerHandler(in.router, "billing", "orders", in.orders, handle,
-		inbox.WithConcurrency(b.events), inbox.WithMaxAttempts(1))
-	require.OK(t, err)
-
-	running.Run(t, in.router)
+	in := &instance{orders: fixture.Serve(t, ib, handle, inbox.WithConcurrency(b.events), inbox.WithMaxAttempts(1))}
 	in.deliver(t, b.events, b.events)
 
 	require.Eventually(t, "each event has a result", func() bool {
@@ -168,7 +159,7 @@ func TestABacklogIsHeldWhileTheServerIsSilent(t *testing.T) {
 			line.Speak()
 			require.OK(t, require.Await(t, "the acks", delivered))
 
-			failed := len(s.poison.uuids())
+			failed := len(s.poison.UUIDs())
 			require.Equal(t, "only the running handlers have failed", failed <= handlers, true)
 			require.Equal(t, "movements", direct.Int(t, s.pool.sql(movements)), events-failed)
 		})

@@ -28,11 +28,13 @@ import (
 func newJoinedRepository(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*repository, *inbox.Inbox, fixture.Log) {
 	t.Helper()
 
-	r := newRepository(t, db)
-	ib, log := newInbox(t, db, opts...)
-	r.DB = ib.DB()
+	consumer := inbox.WithConsumer(func(msg *message.Message) string { return cmp.Or(msg.Metadata.Get("consumer"), "billing") })
 
-	return r, ib, log
+	r := newRepository(t, db)
+	s := fixture.New(t, db, append(opts, consumer)...)
+	r.DB = s.Inbox.DB()
+
+	return r, s.Inbox, s.Log
 }
 
 func TestWithConsumerTxOptions(t *testing.T) {
@@ -194,24 +196,24 @@ func TestSessionState(t *testing.T) {
 	})
 }
 
-func TestSnapshot(t *testing.T) {
-	t.Parallel()
+// awaitDeposit returns a handler that polls until a deposit is visible, which commits after its first read.
+func awaitDeposit(r *repository, deposit func()) func(ctx context.Context) error {
+	deposit = sync.OnceFunc(deposit)
 
-	// awaitDeposit polls until a deposit is visible, which commits after its first read.
-	awaitDeposit := func(r *repository, deposit func()) func(ctx context.Context) error {
-		deposit = sync.OnceFunc(deposit)
-
-		return func(ctx context.Context) error {
-			for {
-				if amount, err := r.number(ctx, r, balance); err != nil || amount > 100 {
-					return err
-				}
-
-				deposit()
-				time.Sleep(20 * time.Millisecond)
+	return func(ctx context.Context) error {
+		for {
+			if amount, err := r.number(ctx, r, balance); err != nil || amount > 100 {
+				return err
 			}
+
+			deposit()
+			time.Sleep(20 * time.Millisecond)
 		}
 	}
+}
+
+func TestSnapshot(t *testing.T) {
+	t.Parallel()
 
 	testdb.ForEach(t, testdb.Servers, "a loop sees another commit", func(t *testing.T, db *testdb.DB) {
 		r, ib, _ := newJoinedRepository(t, db)

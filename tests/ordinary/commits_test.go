@@ -16,6 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -122,13 +123,12 @@ func testDeadLetter(t *testing.T, db *testdb.DB, batching int, opts []inbox.Subs
 
 	require.OK(t, errorOf(ib.AddConsumerHandler(router, "billing", "orders", broker, newCommittingHandler(t, r), opts...)))
 
-	ended := make(chan error)
-	go func() { ended <- router.Run(t.Context()) }()
+	stop := running.Run(t, router)
 
 	require.Eventually(t, "all events have ended", func() bool {
 		return db.Int(t, r.sql(movements)) >= events && len(testdb.Dead(t, ib)) == 1
 	})
-	require.OK(t, cmp.Or(router.Close(), <-ended))
+	stop()
 
 	dead := testdb.Dead(t, ib)[0]
 	require.Equal(t, "the dead letter", dead.Event.ID, strconv.Itoa(failingEvent))

@@ -2,11 +2,8 @@ package ordinary_test
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -52,8 +49,8 @@ func TestTwoServicesOnTheSameTables(t *testing.T) {
 	compare(t, comparison{
 		name: "keep their messages apart", engines: anyEngine(),
 		run: func(t *testing.T, s *service) {
-			s.broker.failPublishes(1, 4)
-			s.poison.failPublishes(1, 1)
+			failPublishes(&s.broker, 1, 4)
+			failPublishes(&s.poison, 1, 1)
 
 			billing := s.start(t, publishInvoice)
 			require.Equal(t, "acked", billing.offer(t.Context(), 0), false)
@@ -62,25 +59,17 @@ func TestTwoServicesOnTheSameTables(t *testing.T) {
 			s.pool.tables.SetDuration(t, "Resend", 100*time.Millisecond)
 
 			// A pass of shipping's background work meets billing's older message before its own.
-			var isUp atomic.Bool
-
 			shipping := &service{mode: s.mode, options: s.options, retry: s.retry, timeout: s.timeout, pool: s.pool}
-			shipping.poison.failPublishes(1, 1)
-			shipping.broker.check = func(*message.Message) error {
-				if !isUp.Load() {
-					return fixture.ErrBrokerDown
-				}
-
-				return nil
-			}
+			failPublishes(&shipping.poison, 1, 1)
+			shipping.broker.FailWith(fixture.ErrBrokerDown)
 			shipping.options = append(shipping.options, inbox.WithLogger(fixture.NewLog()))
 
 			in := shipping.startAs(t, "shipping", func(ctx context.Context, in *instance, _ int) error { return in.publish(ctx, "label") })
 			require.Equal(t, "acked", in.offer(t.Context(), 0), false)
-			isUp.Store(true)
+			shipping.broker.FailWith(nil)
 
 			shipping.awaitResend(t, in)
-			require.Equal(t, "shipping's messages", shipping.broker.uuids(), []string{"label"})
+			require.Equal(t, "shipping's messages", shipping.broker.UUIDs(), []string{"label"})
 			s.awaitResend(t, s.start(t, publishInvoice))
 		},
 		want: outcome{Messages: []string{"invoice-0"}},
@@ -95,5 +84,5 @@ func (s *service) awaitResend(t *testing.T, in *instance) {
 		in.deliver(t, 1, 1)
 	}
 
-	require.Eventually(t, "a message", func() bool { return len(s.broker.uuids()) > 0 })
+	require.Eventually(t, "a message", func() bool { return len(s.broker.UUIDs()) > 0 })
 }

@@ -3,7 +3,6 @@ package ordinary_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,8 +42,9 @@ func publishByKey(t *testing.T, s *service, usesAddHandler bool) {
 
 	var publishes atomic.Int64
 
+	s.keyOf = func(uuid string) string { return uuid[:1] }
 	s.pool.SetMaxOpenConns(3)
-	s.retry.MaxRetries, s.broker.check = 100, func(*message.Message) error {
+	s.retry.MaxRetries, s.broker.Check = 100, func(string, *message.Message) error {
 		if publishes.Add(1)%4 == 0 {
 			return fixture.ErrBrokerDown
 		}
@@ -53,14 +53,13 @@ func publishByKey(t *testing.T, s *service, usesAddHandler bool) {
 	}
 
 	address, topic := servers.Addr(t, "nats"), "orders_"+watermill.NewULID()
+	byKey := nats.WithOrderingKey(func(msg *message.Message) string { return s.keyOf(msg.UUID) })
 
-	subscriber, err := nats.NewDurableSubscriber(address, "billing", nats.WithOrderingKey(func(msg *message.Message) string { return msg.UUID[:1] }))
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+	subscriber, err := nats.NewDurableSubscriber(address, "billing", byKey)
+	running.CloseLater(t, subscriber, err)
 
 	producer, err := nats.NewDurablePublisher(address)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, producer.Close()) })
+	running.CloseLater(t, producer, err)
 
 	for n := range keys * eventsPerKey {
 		require.OK(t, producer.Publish(topic, message.NewMessage(fmt.Sprint(n%keys, "-", n/keys), nil)))
@@ -82,11 +81,6 @@ func publishByKey(t *testing.T, s *service, usesAddHandler bool) {
 	}
 
 	stop := running.Run(t, in.router)
-	require.Eventually(t, "all messages", func() bool { return len(s.broker.uuids()) >= keys*eventsPerKey })
+	require.Eventually(t, "all messages", func() bool { return len(s.broker.UUIDs()) >= keys*eventsPerKey })
 	stop()
-
-	s.broker.mu.Lock()
-	defer s.broker.mu.Unlock()
-
-	slices.SortStableFunc(s.broker.accepted, func(a, b string) int { return strings.Compare(a[:1], b[:1]) })
 }

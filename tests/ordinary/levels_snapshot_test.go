@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -25,22 +24,7 @@ func TestLevelsInBatches(t *testing.T) {
 	} {
 		testdb.ForEach(t, mysql, "each transaction has its own snapshot "+name, func(t *testing.T, db *testdb.DB) {
 			r, ib, log := newJoinedRepository(t, db, append(options, inbox.WithBatching(events))...)
-			other := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
-
-			db.SetMaxOpenConns(1)
-
-			var deposits [events]func() error
-
-			for event := range events {
-				// The rows of the odd accounts keep the gap locks of one event away from the next.
-				account := 10 + 2*event
-				db.Exec(t, r.sql("INSERT INTO {accounts} (id, balance) VALUES ($1, 0)"), account)
-				db.Exec(t, r.sql("INSERT INTO {movements} VALUES ($1, 10), ($2, 0)"), account, account+1)
-
-				deposits[event] = sync.OnceValue(func() error {
-					return r.exec(t.Context(), other, "INSERT INTO {movements} VALUES ($1, 5)", account)
-				})
-			}
+			deposits := openOwnAccounts(t, r)
 
 			deliverAll(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				event := int(msg.Payload[0])

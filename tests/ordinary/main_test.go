@@ -3,7 +3,6 @@
 package ordinary_test
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"math/rand/v2"
@@ -40,7 +39,6 @@ type pattern struct {
 	handle  func(ctx context.Context, r *repository, event int) error
 	result  string // a query for one number
 	want    int
-	warning string // if set, the inbox cannot give the pool's result, and must log this once instead
 
 	serializesWithCheck bool // MariaDB's innodb_snapshot_isolation can move the handler to SERIALIZABLE
 }
@@ -120,28 +118,14 @@ func newRepository(t *testing.T, db *testdb.DB) *repository {
 	return r
 }
 
-func newInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*inbox.Inbox, fixture.Log) {
-	t.Helper()
-
-	log := fixture.NewLog()
-	ib := db.New(t, append(opts, inbox.WithLogger(log), inbox.WithConsumer(func(msg *message.Message) string {
-		return cmp.Or(msg.Metadata.Get("consumer"), "billing")
-	}))...)
-	t.Cleanup(func() { ib.DB().Close() })
-
-	return ib, log
-}
-
 func TestPatterns(t *testing.T) {
 	t.Parallel()
 
 	for _, p := range patterns {
-		c := comparison{name: p.name, engines: p.engines, options: p.options, run: p.run, rows: p.result, want: outcome{Rows: []string{strconv.Itoa(p.want)}}}
-		if p.warning != "" {
-			c.rows, c.want, c.warnings = "", outcome{}, []string{p.warning}
-		}
-
-		compare(t, c)
+		compare(t, comparison{
+			name: p.name, engines: p.engines, options: p.options, run: p.run,
+			rows: p.result, want: outcome{Rows: []string{strconv.Itoa(p.want)}},
+		})
 	}
 }
 
@@ -160,10 +144,6 @@ func (p pattern) run(t *testing.T, s *service) {
 	}
 
 	s.start(t, func(ctx context.Context, in *instance, event int) error { return p.handle(ctx, in.repo, event) }).deliver(t, events, events)
-
-	if s.mode == plain { // also where the inbox can only warn
-		require.Equal(t, "result", s.pool.tables.Int(t, s.pool.sql(p.result)), p.want)
-	}
 }
 
 // deliverAll delivers the events at once, and each again after an error, as a broker does.
@@ -198,7 +178,7 @@ func deliver(t *testing.T, ib *inbox.Inbox, consumer string, fn func(ctx context
 	msg := message.NewMessageWithContext(ctx, watermill.NewUUID(), nil)
 	msg.Metadata.Set("consumer", consumer)
 
-	return errorOf(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })(msg))
+	return fixture.Handle(ib, msg, fn)
 }
 
 func errorOf[T any](_ T, err error) error { return err }

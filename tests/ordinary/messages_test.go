@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,36 +13,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-// receipts is a broker's publisher that records the UUIDs of its messages.
-type receipts struct {
-	mu    sync.Mutex
-	uuids map[string]bool
-}
-
-func (r *receipts) Publish(_ string, messages ...*message.Message) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	for _, msg := range messages {
-		r.uuids[msg.UUID] = true
-	}
-
-	return nil
-}
-
-func (*receipts) Close() error { return nil }
-
-func (r *receipts) count() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	return len(r.uuids)
-}
 
 // commit ends the handler's transaction.
 type commit struct {
@@ -82,7 +56,7 @@ const messagesPerEvent = 3
 type committingService struct {
 	r        *repository
 	ib       *inbox.Inbox
-	receipts *receipts
+	receipts *running.Sink
 	handler  message.HandlerFunc
 	calls    atomic.Int32
 }
@@ -90,15 +64,14 @@ type committingService struct {
 func newCommittingService(t *testing.T, db *testdb.DB, c commit, batching int) *committingService {
 	t.Helper()
 
-	s := &committingService{receipts: &receipts{uuids: make(map[string]bool)}}
+	s := &committingService{receipts: new(running.Sink)}
 	s.r, s.ib, _ = newJoinedRepository(t, db, inbox.WithBatching(batching))
 
 	if s.r.isMySQL() {
 		db.Exec(t, "CREATE PROCEDURE settle() BEGIN START TRANSACTION; COMMIT; END")
 	}
 
-	publisher, err := s.ib.Publisher("receipts", s.receipts)
-	require.OK(t, err)
+	publisher := fixture.NewPublisher(t, s.ib, "receipts", s.receipts)
 
 	s.handler = func(msg *message.Message) ([]*message.Message, error) {
 		ctx, event := msg.Context(), int(msg.Payload[0])
@@ -122,7 +95,7 @@ func newCommittingService(t *testing.T, db *testdb.DB, c commit, batching int) *
 func (s *committingService) requireComplete(t *testing.T) {
 	t.Helper()
 	require.Equal(t, "movements", s.r.tables.Int(t, s.r.sql(movements)), events)
-	require.Equal(t, "messages", s.receipts.count(), messagesPerEvent*events)
+	require.Equal(t, "messages", s.receipts.Distinct("receipts"), messagesPerEvent*events)
 }
 
 func TestHandlerCommitsAndPublishes(t *testing.T) {

@@ -2,7 +2,6 @@ package ordinary_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"log/slog"
 	"os"
@@ -33,8 +32,7 @@ type counter struct {
 	// The process kills itself in the third message, before or after the inbox's commit.
 	DiesBeforeCommit, DiesAfterCommit bool
 
-	Engine      testdb.Engine
-	DSN, Schema string
+	process.Database
 }
 
 func TestKilledServiceOnWatermillSQL(t *testing.T) {
@@ -54,9 +52,7 @@ func TestKilledServiceOnWatermillSQL(t *testing.T) {
 			publishToSQL(t, db)
 
 			spec := c.service
-			spec.Engine = db.Engine
-			spec.DSN = db.DSN
-			spec.Schema = db.Schema
+			spec.Database = process.DatabaseOf(db)
 
 			for run := range 4 {
 				dying := spec
@@ -118,13 +114,12 @@ func publishToSQL(t *testing.T, db *testdb.DB) {
 }
 
 func runCounter(c counter) error {
-	pool, err := sql.Open(c.Engine.Driver, c.DSN)
+	db, err := c.Open()
 	if err != nil {
 		return err
 	}
 
-	db := &testdb.DB{DB: pool, Engine: c.Engine, DSN: c.DSN, Schema: c.Schema}
-	repo := &repository{DB: pool, tables: db}
+	repo := &repository{DB: db.DB, tables: db}
 	logger := watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stdout, nil)))
 
 	router := message.NewDefaultRouter(nil)
@@ -133,7 +128,7 @@ func runCounter(c counter) error {
 	}
 
 	if !c.Plain {
-		ib, err := inbox.New(pool, c.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(logger))
+		ib, err := db.NewInbox(inbox.WithLogger(logger))
 		if err != nil {
 			return err
 		}
@@ -151,7 +146,7 @@ func runCounter(c counter) error {
 		router.AddMiddleware(inTransaction(repo, bareTx))
 	}
 
-	subscriber, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(pool), sqlSubscriberConfig(db), logger)
+	subscriber, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(db.DB), sqlSubscriberConfig(db), logger)
 	if err != nil {
 		return err
 	}

@@ -150,12 +150,7 @@ func TestATransactionBeforeTheInboxStallsSQLite(t *testing.T) {
 		ctx, shutDown := context.WithCancel(t.Context())
 		defer shutDown()
 
-		ended := make(chan error, 1)
-
-		go func() {
-			_, err := handler(message.NewMessageWithContext(ctx, "1", nil))
-			ended <- err
-		}()
+		ended := running.Go(func() error { return errorOf(handler(message.NewMessageWithContext(ctx, "1", nil))) })
 
 		require.Eventually(t, "the log line", func() bool { return log.Count("rejected-statements") > 0 })
 		require.Equal(t, "records", db.Count(t, "inbox"), 0)
@@ -180,15 +175,13 @@ func TestTransactionAfterTheInbox(t *testing.T) {
 
 	testdb.ForEach(t, testdb.All, "loses no event around the function of AddHandler", func(t *testing.T, db *testdb.DB) {
 		r, ib, log := newJoinedRepository(t, db)
-		in := &instance{repo: r, router: running.NewRouter(t), orders: running.NewBroker()}
+		in := &instance{repo: r}
 		handler := failingFirstCommits(r, bareTx)(func(msg *message.Message) ([]*message.Message, error) {
 			return nil, bookInContextTx(msg.Context(), in, 0)
 		})
 
-		_, err := ib.AddConsumerHandler(in.router, "billing", "orders", in.orders, fixture.WithoutOutputs(handler),
+		in.orders = fixture.Serve(t, ib, fixture.WithoutOutputs(handler),
 			inbox.WithoutOrder(), inbox.WithBackoff(time.Millisecond, time.Millisecond))
-		require.OK(t, err)
-		running.Run(t, in.router)
 
 		in.deliver(t, events, 4)
 		db.AwaitEmptyQueue(t)

@@ -26,11 +26,11 @@ func publishInvoice(ctx context.Context, in *instance, event int) error {
 	return in.publish(ctx, fmt.Sprint("invoice-", event))
 }
 
-// failPublishes makes the broker refuse its messages number first to last, counted from 1.
-func (b *broker) failPublishes(first, last int64) {
+// failPublishes makes a broker refuse its messages number first to last, counted from 1.
+func failPublishes(broker *running.Sink, first, last int64) {
 	var publishes atomic.Int64
 
-	b.check = func(*message.Message) error {
+	broker.Check = func(string, *message.Message) error {
 		if n := publishes.Add(1); n >= first && n <= last {
 			return fixture.ErrBrokerDown
 		}
@@ -47,7 +47,7 @@ func TestReturnedMessages(t *testing.T) {
 	compare(t, comparison{
 		name: "keep their order through an outage of the broker", engines: anyEngine(),
 		run: func(t *testing.T, s *service) {
-			s.broker.failPublishes(2, 11)
+			failPublishes(&s.broker, 2, 11)
 
 			in := s.newInstance(t)
 			in.router.AddHandler("billing", "orders", in.orders, "invoices", in.publisher, returnInvoice)
@@ -60,7 +60,7 @@ func TestReturnedMessages(t *testing.T) {
 	compare(t, comparison{
 		name: "have the context of a redelivery to another instance", engines: anyEngine(),
 		run: func(t *testing.T, s *service) {
-			s.broker.failPublishes(1, 1)
+			failPublishes(&s.broker, 1, 1)
 
 			for _, acked := range []bool{false, true} {
 				in := s.newInstance(t)
@@ -91,7 +91,7 @@ func TestSlowPublisher(t *testing.T) {
 		run: func(t *testing.T, s *service) {
 			s.pool.tables.SetDuration(t, "Heartbeat", 100*time.Millisecond)
 			s.pool.tables.SetDuration(t, "Resend", 3*time.Second)
-			s.broker.check = func(*message.Message) error {
+			s.broker.Check = func(string, *message.Message) error {
 				<-time.After(110 * time.Millisecond)
 
 				return nil
@@ -117,7 +117,7 @@ func TestSlowPublisher(t *testing.T) {
 		var hasHung atomic.Bool
 
 		s.pool.tables.SetDuration(t, "Send", 100*time.Millisecond)
-		s.timeout, s.broker.check = 100*time.Millisecond, func(msg *message.Message) error {
+		s.timeout, s.broker.Check = 100*time.Millisecond, func(_ string, msg *message.Message) error {
 			if hasHung.Swap(true) {
 				return nil
 			}

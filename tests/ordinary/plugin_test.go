@@ -55,9 +55,7 @@ func TestShutdownEndsWhileSQLiteIsLocked(t *testing.T) {
 	db.SetMaxOpenConns(1)
 	db.Exec(t, "PRAGMA busy_timeout = 500")
 
-	holder, err := testdb.Reopen(t, db.Engine, db.DSN, db.Schema).BeginTx(t.Context(), nil)
-	require.OK(t, err)
-	require.OK(t, db.WriteEffect(t.Context(), holder, "lock"))
+	holder := testdb.Reopen(t, db.Engine, db.DSN, db.Schema).Hold(t, "INSERT INTO effects (event) VALUES ('lock')")
 
 	closeRouter := running.Run(t, newIdleRouter(t, ib))
 	cancelRun := fixture.StartUpkeep(t, ib)
@@ -119,9 +117,7 @@ func TestUnreachableTenantsDelayNoOtherTenant(t *testing.T) {
 	})
 
 	ctx := t.Context()
-	ended := make(chan error, 1)
-
-	go func() { ended <- runTenants(ctx, router, inboxes) }()
+	ended := running.Go(func() error { return runTenants(ctx, router, inboxes) })
 
 	require.Await(t, "the router's start", router.Running())
 

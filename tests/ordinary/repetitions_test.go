@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -158,16 +159,14 @@ func TestRejectOfAConflictMakesNoDeadLetter(t *testing.T) {
 
 	testdb.ForEach(t, testdb.Servers, "also after the last repetition", func(t *testing.T, db *testdb.DB) {
 		r, ib, _ := newJoinedRepository(t, db, inbox.WithBatching(1))
-		router, broker := running.NewRouter(t), running.NewBroker()
 
 		const callsPerAttempt = 11
 
 		handle := afterDeadlocks(r, callsPerAttempt, func(ctx context.Context) error { return db.WriteEffect(ctx, r, "e1") })
-		require.OK(t, errorOf(ib.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
+		broker := fixture.Serve(t, ib, func(msg *message.Message) error {
 			return inbox.Reject(msg.Context(), handle(msg.Context()))
-		}, inbox.WithBackoff(1, 1))))
+		}, inbox.WithBackoff(1, 1))
 
-		running.Run(t, router)
 		broker.DeliverIDs(t, "e1")
 		db.AwaitOnce(t, "e1")
 	})

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -90,17 +91,17 @@ type service struct {
 	options []inbox.Option
 	retry   middleware.Retry
 	timeout time.Duration
+	keyOf   func(uuid string) string // if set, the outcome has the messages key by key
 
 	// Further middlewares of an instance, directly before and after the place of the inbox.
 	before, after func(in *instance) message.HandlerMiddleware
 
 	pool           *repository
-	broker, poison broker
+	broker, poison running.Sink
 	log            fixture.Log // of the inbox
 
-	mu             sync.Mutex
-	calls          int
-	failedRequests []string
+	calls          atomic.Int64
+	failedRequests running.List[string]
 }
 
 func newService(t *testing.T, db *testdb.DB, m mode, options ...inbox.Option) *service {
@@ -122,30 +123,25 @@ func newService(t *testing.T, db *testdb.DB, m mode, options ...inbox.Option) *s
 // call stands for a call to another service.
 func (s *service) call(takes time.Duration) {
 	<-time.After(takes)
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	s.calls++
+	s.calls.Add(1)
 }
 
 // request runs a web request, which does not retry.
 func (s *service) request(ctx context.Context, serve func(ctx context.Context) error) {
 	if err := serve(ctx); err != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-
-		s.failedRequests = append(s.failedRequests, err.Error())
+		s.failedRequests.Add(err.Error())
 	}
 }
 
 func (s *service) outcome(t *testing.T, rows string) outcome {
 	t.Helper()
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	o := outcome{Messages: s.broker.UUIDs(), Poisoned: s.poison.UUIDs(), Calls: int(s.calls.Load()), FailedRequests: s.failedRequests.All()}
 
-	o := outcome{Messages: s.broker.uuids(), Poisoned: s.poison.uuids(), Calls: s.calls, FailedRequests: s.failedRequests}
+	if s.keyOf != nil {
+		slices.SortStableFunc(o.Messages, func(a, b string) int { return strings.Compare(s.keyOf(a), s.keyOf(b)) })
+	}
+
 	if rows != "" {
 		o.Rows = s.pool.tables.Lines(t, s.pool.sql(rows))
 	}
@@ -204,12 +200,9 @@ func (s *service) adopt(t *testing.T, in *instance) {
 	ib := s.pool.tables.New(t, s.options...)
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
-	publisher, err := ib.Publisher("events", &s.broker)
-	require.OK(t, err)
-
 	in.inbox = ib
 	in.repo = &repository{DB: ib.DB(), tables: s.pool.tables}
-	in.publisher = publisher
+	in.publisher = fixture.NewPublisher(t, ib, "events", &s.broker)
 	in.router.AddPlugin(ib.Plugin)
 }
 
@@ -268,37 +261,4 @@ func (in *instance) deliver(t *testing.T, count, inFlight int) {
 // publish publishes a message as a handler or a web request does.
 func (in *instance) publish(ctx context.Context, uuid string) error {
 	return in.publisher.Publish("invoices", message.NewMessageWithContext(ctx, uuid, nil))
-}
-
-// broker records the messages that it accepts.
-type broker struct {
-	check func(msg *message.Message) error // may delay or refuse a message; set it before an instance starts
-
-	mu       sync.Mutex
-	accepted []string
-}
-
-func (b *broker) Publish(_ string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		if b.check != nil {
-			if err := b.check(msg); err != nil {
-				return err
-			}
-		}
-
-		b.mu.Lock()
-		b.accepted = append(b.accepted, msg.UUID)
-		b.mu.Unlock()
-	}
-
-	return nil
-}
-
-func (*broker) Close() error { return nil }
-
-func (b *broker) uuids() []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	return slices.Clone(b.accepted)
 }

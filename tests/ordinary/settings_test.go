@@ -12,8 +12,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -89,11 +89,10 @@ func TestSettingThatTheHandlerCannotRestore(t *testing.T) {
 		r, ib, _ := newJoinedRepository(t, db)
 		db.SetMaxOpenConns(1)
 
-		router, broker := message.NewDefaultRouter(nil), running.NewBroker()
 		disabled, released := make(chan struct{}), make(chan struct{})
 		noteDisabled := sync.OnceFunc(func() { close(disabled) })
 
-		_, err := ib.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
+		broker := fixture.Serve(t, ib, func(msg *message.Message) error {
 			return withoutChecks(msg.Context(), r, disableChecks, func(*sql.Tx) error {
 				noteDisabled()
 				<-released
@@ -101,8 +100,6 @@ func TestSettingThatTheHandlerCannotRestore(t *testing.T) {
 				return nil
 			})
 		}, inbox.WithHandlerTimeout(time.Second), inbox.WithBackoff(time.Second, time.Second))
-		require.OK(t, err)
-		running.Run(t, router)
 
 		defer close(released)
 

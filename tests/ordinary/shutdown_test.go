@@ -37,8 +37,7 @@ func TestATimeoutDuringAShutdown(t *testing.T) {
 			return in.repo.exec(context.WithoutCancel(ctx), in.repo, bookFive)
 		})
 
-		slowIsAcked := make(chan bool, 1)
-		go func() { slowIsAcked <- in.offer(t.Context(), waiting) }()
+		slowIsAcked := running.Go(func() bool { return in.offer(t.Context(), waiting) })
 
 		require.Await(t, "the slow handler", almostExpired)
 		require.OK(t, require.Await(t, "the acks", offerAll(t.Context(), waiting, *in)))
@@ -68,8 +67,7 @@ func TestATimeoutDuringAShutdown(t *testing.T) {
 		})
 		t.Cleanup(line.Speak)
 
-		slowIsAcked := make(chan bool, 1)
-		go func() { slowIsAcked <- in.offer(t.Context(), 1) }()
+		slowIsAcked := running.Go(func() bool { return in.offer(t.Context(), 1) })
 
 		require.Await(t, "the slow handler", almostExpired)
 		require.OK(t, require.Await(t, "the end of the waiting message", offerAll(t.Context(), 1, *in)))

@@ -61,7 +61,7 @@ func TestARepositoryThatStaysOnThePgxPoolLosesMessages(t *testing.T) {
 		t.Run(fmt.Sprint("moved: ", isMoved), func(t *testing.T) {
 			t.Parallel()
 
-			db, source, router, invoices := newChargesDatabase(t), running.NewBroker(), message.NewDefaultRouter(nil), new(fixture.Invoicing)
+			db, source, router, invoices := newChargesDatabase(t), running.NewBroker(), message.NewDefaultRouter(nil), new(running.Recorder)
 			db.Exec(t, "CREATE UNIQUE INDEX ON charges (reference)")
 
 			pool, err := pgxpool.New(t.Context(), db.DSN)
@@ -73,8 +73,7 @@ func TestARepositoryThatStaysOnThePgxPoolLosesMessages(t *testing.T) {
 				repo = pool
 			}
 
-			events, err := ib.Publisher("events", invoices)
-			require.OK(t, err)
+			events := fixture.NewPublisher(t, ib, "events", invoices)
 
 			router.AddMiddleware(inbox.FailuresOnly(nil), ib.Middleware)
 			router.AddPlugin(ib.Plugin)
@@ -90,7 +89,7 @@ func TestARepositoryThatStaysOnThePgxPoolLosesMessages(t *testing.T) {
 
 			deliverWithDuplicate(t, source)
 			require.Equal(t, "charges", countCharges(t, db), 1)
-			require.Equal(t, "invoices", invoices.Sent(), want)
+			require.Equal(t, "invoices", invoices.UUIDs(), want)
 		})
 	}
 }

@@ -14,11 +14,11 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
-	wmsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -63,9 +63,7 @@ func newLooping(t *testing.T, db *testdb.DB, way loopWay) looping {
 // start runs the loop. When stop returns, the process could exit.
 func (l looping) start(t *testing.T, sub message.Subscriber, topic string, body message.NoPublishHandlerFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-
-	go func() { ended <- l.run(ctx, sub, topic, body) }()
+	ended := running.Go(func() error { return l.run(ctx, sub, topic, body) })
 
 	stop = sync.OnceFunc(func() {
 		cancel()
@@ -85,9 +83,7 @@ func (l looping) run(ctx context.Context, sub message.Subscriber, topic string, 
 		return router.Run(ctx)
 	case ownLoop:
 		background, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		ended := make(chan error)
-
-		go func() { ended <- l.ib.Run(background) }()
+		ended := running.Go(func() error { return l.ib.Run(background) })
 
 		err := loop{"billing", topic}.consume(ctx, l.ib, sub, body)
 
@@ -137,8 +133,7 @@ func newNATSSubscriber(t *testing.T, ackWait time.Duration, opts ...nats.SubOpt)
 		URL: servers.Addr(t, "nats"), AckWaitTimeout: ackWait,
 		JetStream: wmnats.JetStreamConfig{AutoProvision: true, SubscribeOptions: append(opts, nats.ManualAck(), nats.AckWait(ackWait))},
 	}, watermill.NopLogger{})
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, sub.Close()) })
+	running.CloseLater(t, sub, err)
 
 	return sub
 }
@@ -150,8 +145,7 @@ func newNATSTopic(t *testing.T, first string) (topic string, add func(id string)
 	pub, err := watermillnats.NewPublisher(wmnats.PublisherConfig{
 		URL: servers.Addr(t, "nats"), JetStream: wmnats.JetStreamConfig{AutoProvision: true},
 	}, watermill.NopLogger{})
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, pub.Close()) })
+	running.CloseLater(t, pub, err)
 
 	topic = "loop-" + watermill.NewShortUUID()
 	add = func(id string) { require.OK(t, pub.Publish(topic, message.NewMessage(id, nil))) }
@@ -210,7 +204,7 @@ func TestALoopKeepsTheOrderOfPrefetchedMessages(t *testing.T) {
 	t.Parallel()
 
 	forEachLoop(t, []loopWay{plainLoop, routedLoop}, func(t *testing.T, db *testdb.DB, way loopWay) {
-		ids, handled := running.Numbered("order-%d", 40), new(fixture.Invoicing)
+		ids, handled := running.Numbered("order-%d", 40), new(running.Recorder)
 
 		backlog := make(running.Broker, len(ids))
 		for _, id := range ids {
@@ -218,8 +212,8 @@ func TestALoopKeepsTheOrderOfPrefetchedMessages(t *testing.T) {
 		}
 
 		newLooping(t, db, way).start(t, backlog, "orders", func(msg *message.Message) error { return handled.Publish("", msg) })
-		require.Eventually(t, "the backlog's end", func() bool { return len(handled.Sent()) == len(ids) })
-		require.Equal(t, "the order", handled.Sent(), ids)
+		require.Eventually(t, "the backlog's end", func() bool { return len(handled.UUIDs()) == len(ids) })
+		require.Equal(t, "the order", handled.UUIDs(), ids)
 	})
 }
 
@@ -231,23 +225,20 @@ func TestALoopsCleanDeploymentDoublesNoOutput(t *testing.T) {
 		db.SetDuration(t, "Forget", time.Hour) // only the shutdown can record that an output is published
 
 		topic, add := newNATSTopic(t, "first")
-		invoices := new(fixture.Invoicing)
+		invoices := new(running.Recorder)
 
 		runUntil := func(last string) {
 			var events message.Publisher = invoices
 
 			l := newLooping(t, db, way)
 			if way != plainLoop {
-				var err error
-
-				events, err = l.ib.Publisher("events", invoices)
-				require.OK(t, err)
+				events = fixture.NewPublisher(t, l.ib, "events", invoices)
 			}
 
 			stop := l.start(t, newNATSSubscriber(t, time.Hour), topic, func(msg *message.Message) error {
 				return events.Publish("invoices", message.NewMessageWithContext(msg.Context(), msg.UUID, nil))
 			})
-			require.Eventually(t, "the invoice "+last, func() bool { return slices.Contains(invoices.Sent(), last) })
+			require.Eventually(t, "the invoice "+last, func() bool { return slices.Contains(invoices.UUIDs(), last) })
 			stop()
 		}
 
@@ -260,7 +251,7 @@ func TestALoopsCleanDeploymentDoublesNoOutput(t *testing.T) {
 			want = []string{"first", "first", "second"}
 		}
 
-		require.Equal(t, "invoices", invoices.Sent(), want)
+		require.Equal(t, "invoices", invoices.UUIDs(), want)
 	})
 }
 
@@ -289,19 +280,10 @@ func TestALoopThatGivesUpAtWatermillSQLsDeadlineLosesNoEvent(t *testing.T) {
 	forEachLoop(t, []loopWay{plainLoop, ownLoop, routedLoop}, func(t *testing.T, db *testdb.DB, way loopWay) {
 		db.SetDuration(t, "Overtime", 3*time.Second)
 
-		// On PostgreSQL, the transactions of other tests would delay the subscriber.
-		topics := wmsql.BeginnerFromStdSQL(testdb.Open(t, testdb.MySQL).DB)
-		deadline, schema := 2*time.Second, wmsql.DefaultMySQLSchema{SubscribeBatchSize: 1}
+		topics := testdb.Open(t, testdb.MySQL).DB
+		require.OK(t, clients.SQLPublisher(t, topics).Publish("orders", message.NewMessage("order", []byte("{}"))))
 
-		pub, err := wmsql.NewPublisher(topics, wmsql.PublisherConfig{SchemaAdapter: schema, AutoInitializeSchema: true}, nil)
-		require.OK(t, err)
-		require.OK(t, pub.Publish("orders", message.NewMessage("order", []byte("{}"))))
-
-		sub, err := wmsql.NewSubscriber(topics, wmsql.SubscriberConfig{
-			SchemaAdapter: schema, OffsetsAdapter: wmsql.DefaultMySQLOffsetsAdapter{}, InitializeSchema: true,
-			AckDeadline: &deadline, PollInterval: 20 * time.Millisecond,
-		}, nil)
-		require.OK(t, err)
+		sub := clients.SQLSubscriber(t, topics, 2*time.Second)
 
 		var result error
 		if way == ownLoop { // as the manual asks of such a loop

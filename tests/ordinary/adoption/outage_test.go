@@ -2,7 +2,6 @@ package adoption_test
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"sync"
 	"testing"
@@ -18,7 +17,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 func TestReadmeDiffPoisonsNothingDuringAnOutage(t *testing.T) {
@@ -45,7 +43,7 @@ func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout t
 	}
 
 	direct := testdb.OpenWithEffects(t, testdb.PQ)
-	db, line := reopenBehindWire(t, direct)
+	db, line := direct.ThroughWire(t)
 	ib := db.New(t, inbox.WithLogger(fixture.NewLog()))
 	events := running.Numbered("e%d", 10)
 
@@ -78,21 +76,6 @@ func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout t
 	require.Eventually(t, "each event is handled or poisoned", func() bool { return direct.Count(t, "effects")+len(poisoned()) >= len(events) })
 	require.Equal(t, "poisoned events", len(poisoned()), 0)
 	direct.RequireOnce(t, events...)
-}
-
-func reopenBehindWire(t *testing.T, direct *testdb.DB) (*testdb.DB, *wire.Wire) {
-	t.Helper()
-
-	dsn, err := url.Parse(direct.DSN)
-	require.OK(t, err)
-
-	line, err := wire.New(dsn.Host)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
-
-	dsn.Host = line.Addr()
-
-	return testdb.Reopen(t, testdb.PQ, dsn.String(), direct.Schema), line
 }
 
 // deliverThrough starts a router with the named middlewares, and publishes the events to it. With a handlerTimeout, the

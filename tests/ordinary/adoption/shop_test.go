@@ -55,8 +55,7 @@ type shop struct {
 	lines   chan string
 	kill    func()
 
-	mu       sync.Mutex
-	received []received
+	received running.List[received]
 }
 
 // received is a message of the shop, and what its receiver could read.
@@ -81,8 +80,7 @@ func newShop(t *testing.T, program, kind string) *shop {
 	var err error
 
 	s.publisher, err = s.broker.Publisher()
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, s.publisher.Close()) })
+	running.CloseLater(t, s.publisher, err)
 
 	s.receive(t, "booked")
 	s.receive(t, "poison")
@@ -124,21 +122,11 @@ func (s *shop) receive(t *testing.T, topic string) {
 		err = errors.Join(err, s.db.QueryRow("SELECT count(*) > 0 FROM entries WHERE reference = $1", r.payment.Reference).Scan(&found))
 		r.description = fmt.Sprint(msg.Metadata["name"], string(msg.Payload), msg.Metadata[middleware.ReasonForPoisonedKey], found, err)
 
-		s.mu.Lock()
-		defer s.mu.Unlock()
-
-		s.received = append(s.received, r)
+		s.received.Add(r)
 
 		return nil
 	})
 	running.Run(t, router)
-}
-
-func (s *shop) receivedSoFar() []received {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return slices.Clone(s.received)
 }
 
 var skipNotices = regexp.MustCompile(`.*warning=skipped-duplicates\n`)
@@ -196,11 +184,7 @@ func (s *shop) failTwice(t *testing.T, references ...string) {
 func (s *shop) lockAudit(t *testing.T) (unlock func()) {
 	t.Helper()
 
-	lock, err := s.db.BeginTx(t.Context(), nil)
-	require.OK(t, err)
-
-	_, err = lock.ExecContext(t.Context(), "LOCK audit")
-	require.OK(t, err)
+	lock := s.db.Hold(t, "LOCK audit")
 
 	return func() { require.OK(t, lock.Rollback()) }
 }
@@ -258,7 +242,7 @@ func (s *shop) awaitPayments(t *testing.T) {
 func (s *shop) awaitMessage(t *testing.T, reference string) {
 	t.Helper()
 	require.Eventually(t, "a message about "+reference, func() bool {
-		return slices.ContainsFunc(s.receivedSoFar(), func(r received) bool { return r.payment.Reference == reference })
+		return slices.ContainsFunc(s.received.All(), func(r received) bool { return r.payment.Reference == reference })
 	})
 }
 
@@ -268,7 +252,7 @@ func (s *shop) outcome(t *testing.T) outcome {
 	o := outcome{Effects: make(map[string][]string)}
 	seen := make(map[string]bool)
 
-	for _, r := range s.receivedSoFar() {
+	for _, r := range s.received.All() {
 		if name := r.topic + " of " + r.payment.Account; seen[r.uuid] {
 			o.Repeated++
 		} else {
@@ -277,32 +261,13 @@ func (s *shop) outcome(t *testing.T) outcome {
 	}
 
 	for _, table := range []string{"entries", "audit", "receipts"} {
-		s.eachRow(t, "SELECT account, reference || ' ' || cents FROM "+table+" ORDER BY position", func(account, row string) {
-			o.Effects[table+" of "+account] = append(o.Effects[table+" of "+account], row)
-		})
+		for _, row := range s.db.Rows(t, "SELECT account, reference || ' ' || cents FROM "+table+" ORDER BY position") {
+			name := table + " of " + row[0]
+			o.Effects[name] = append(o.Effects[name], row[1])
+		}
 	}
 
-	s.eachRow(t, "SELECT account, cents FROM balances ORDER BY account", func(account, cents string) {
-		o.Balances = append(o.Balances, account+" "+cents)
-	})
+	o.Balances = s.db.Lines(t, "SELECT account, cents FROM balances ORDER BY account")
 
 	return o
-}
-
-func (s *shop) eachRow(t *testing.T, query string, fn func(account, value string)) {
-	t.Helper()
-
-	rows, err := s.db.QueryContext(t.Context(), query)
-	require.OK(t, err)
-
-	defer rows.Close()
-
-	for rows.Next() {
-		var account, value string
-
-		require.OK(t, rows.Scan(&account, &value))
-		fn(account, value)
-	}
-
-	require.OK(t, rows.Err())
 }

@@ -23,8 +23,7 @@ func TestRequestsThatLoopOverTheirOwnStatementsTakeThePoolsRoundTrips(t *testing
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "beside each other", func(t *testing.T, db *testdb.DB) {
 		db, line := db.ThroughWire(t)
-		db.SetMaxOpenConns(2 * clients)
-		db.SetMaxIdleConns(2 * clients)
+		setPoolSize(db, 2*clients)
 
 		joined, query := fixture.New(t, db).Inbox.DB(), db.Bind("SELECT count(*) FROM "+db.Table("effects")+" WHERE event = $1")
 

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -70,10 +71,7 @@ var races = map[string]func(ctx context.Context, r *race) error{
 		return r.readWhenBlocked(r.ExecContext(inbox.WithoutTx(ctx), r.deposit, 2))
 	},
 	"the result of a worker that the handler waits for": func(_ context.Context, r *race) error {
-		done := make(chan error)
-		go func() { done <- r.readWhenBlocked(r.ExecContext(r.t.Context(), r.deposit, 2)) }()
-
-		return <-done
+		return <-running.Go(func() error { return r.readWhenBlocked(r.ExecContext(r.t.Context(), r.deposit, 2)) })
 	},
 	"closing its own statement": func(ctx context.Context, r *race) error {
 		stmt, err := r.PrepareContext(ctx, r.deposit)
@@ -104,8 +102,7 @@ var races = map[string]func(ctx context.Context, r *race) error{
 	"an eviction": func(ctx context.Context, r *race) error {
 		r.block()
 
-		evicted := make(chan error)
-		go func() { evicted <- r.kept.Close() }()
+		evicted := running.Go(r.kept.Close)
 
 		return cmp.Or(<-evicted, errorOf(r.ExecContext(ctx, r.deposit, 1)))
 	},

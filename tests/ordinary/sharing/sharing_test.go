@@ -180,8 +180,7 @@ func (s workload) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int6
 	t.Helper()
 
 	pool := createTables(t, db)
-	db.SetMaxOpenConns(inFlight)
-	db.SetMaxIdleConns(inFlight)
+	setPoolSize(db, inFlight)
 
 	// The pool stays open until the parallel subtests have had their turn. All services' pools together could fill the server.
 	defer db.SetMaxIdleConns(0)
