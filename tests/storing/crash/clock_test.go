@@ -2,21 +2,21 @@ package crash
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/storing/crash/worker"
 )
 
-// openSkewed returns new tables in a database whose clock is ahead of the workers' clocks by skew.
-func openSkewed(t *testing.T, engine testdb.Engine, skew time.Duration) tables {
+// openSkewed returns a new service on a database whose clock is ahead of the workers' clocks by skew.
+func openSkewed(t *testing.T, engine testdb.Engine, skew time.Duration, handler string) *service {
 	t.Helper()
 
 	db := *testdb.Open(t, engine)
@@ -26,10 +26,11 @@ func openSkewed(t *testing.T, engine testdb.Engine, skew time.Duration) tables {
 	t.Cleanup(func() { require.OK(t, pool.Close()) })
 
 	db.DB = pool
-	skewed := newTables(t, &db)
-	require.Equal(t, "skew", time.Until(skewed.now(t)).Round(time.Hour), skew)
+	s := newService(t, &db, handler)
+	s.spec.Skew = skew
+	require.Equal(t, "skew", time.Until(s.now(t)).Round(time.Hour), skew)
 
-	return skewed
+	return s
 }
 
 // Leases only depend on the database's clock: whatever the workers' clocks say, no other worker takes a message before
@@ -56,37 +57,35 @@ func TestLeasesLastAsLongBetweenClocksAnHourApart(t *testing.T) {
 					lease  = 5 * time.Second
 				)
 
-				db := openSkewed(t, engine, test.skew)
-				args := db.args("-topic=orders", "-handlers=hold", "-lease="+lease.String(), "-skew="+test.skew.String())
+				s := openSkewed(t, engine, test.skew, "hold")
+				s.spec.Lease = lease
+				s.store(t, "hold", events)
 
-				store(t, db, "hold", events)
+				owner := s.start(t)
+				require.Eventually(t, "all messages are in hands", func() bool { return owner.Told.Count("hold called") == events })
 
-				owner := start(t, newTally(), args...)
-				require.Eventually(t, "all messages are in hands", func() bool { return owner.told.of("hold called") == events })
-
-				other := start(t, newTally(), args...)
-				began := db.now(t)
+				other := s.start(t)
+				began := s.now(t)
 
 				require.Eventually(t, "two leases have passed", func() bool {
 					var latest time.Time
 
-					require.OK(t, db.QueryRowContext(t.Context(), `SELECT max(due_at) FROM `+db.Table("inbox_payloads")).Scan(&latest))
+					require.OK(t, s.QueryRowContext(t.Context(), `SELECT max(due_at) FROM `+s.Table("inbox_payloads")).Scan(&latest))
 
-					now := db.now(t)
+					now := s.now(t)
 					if left := latest.Sub(now); left > lease || left < -time.Minute {
 						t.Fatalf("a lease of %s ends in %s", lease, left)
 					}
 
 					return now.Sub(began) > 2*lease
 				})
-				require.Equal(t, "messages that were taken from their owner", other.told.of("hold called"), 0)
-				owner.kill()
+				require.Equal(t, "messages that were taken from their owner", other.Told.Count("hold called"), 0)
+				owner.Kill(t)
 
-				require.Eventually(t, "all messages are in other hands", func() bool { return other.told.of("hold called") == events })
-				other.release(t)
-				require.Eventually(t, "all messages are finished", func() bool { return db.unfinished(t) == 0 })
-				other.stop(t)
-				require.Equal(t, "effects", db.effects(t, "once"), effects{Rows: events, Events: events})
+				require.Eventually(t, "all messages are in other hands", func() bool { return other.Told.Count("hold called") == events })
+				other.Send(t, release)
+				s.workers.Finish(t, s.DB)
+				s.requireOnce(t, "once", events)
 			})
 		})
 	}
@@ -99,66 +98,61 @@ func TestEveryEventIsHandledOnceByClocksAnHourApart(t *testing.T) {
 		for _, skew := range []time.Duration{time.Hour, -time.Hour} {
 			t.Run(skew.String(), func(t *testing.T) {
 				t.Parallel()
-				requireHandledOnce(t, openSkewed(t, engine, skew), skew)
+
+				const events = 250
+
+				s := openSkewed(t, engine, skew, "once")
+				s.spec.Trouble = 100
+				s.spec.Seed = newSeed(t)
+				began := s.now(t)
+
+				s.store(t, "once", events)
+				s.start(t)
+				s.workers.Finish(t, s.DB)
+
+				if s.workers.Told.Count("once failed") == 0 {
+					t.Error("the worker had nothing to retry")
+				}
+
+				ended := s.now(t)
+
+				s.requireOnce(t, "once", events)
+				require.Equal(t, "events whose times are by another clock", s.Int(t, `SELECT count(*) FROM `+s.Inbox()+`
+					WHERE received_at NOT BETWEEN $1 AND $2 OR processed_at NOT BETWEEN received_at AND $3`, began, ended, ended), 0)
 			})
 		}
 	})
 }
 
-func requireHandledOnce(t *testing.T, db tables, skew time.Duration) {
-	t.Helper()
-
-	const events = 250
-
-	began := db.now(t)
-
-	store(t, db, "once", events)
-
-	w := start(t, newTally(), db.args("-topic=orders", "-handlers=once", "-trouble=100", "-skew="+skew.String(), fmt.Sprintf("-seed=%d", newSeed(t)))...)
-
-	await(t, "all messages to be finished", func() bool { return db.unfinished(t) == 0 })
-	w.stop(t)
-
-	if w.told.of("once failed") == 0 {
-		t.Error("the worker had nothing to retry")
-	}
-
-	ended := db.now(t)
-
-	require.Equal(t, "effects", db.effects(t, "once"), effects{Rows: events, Events: events})
-	require.Equal(t, "events whose times are by another clock", db.Int(t, `SELECT count(*) FROM `+db.Inbox()+`
-		WHERE received_at NOT BETWEEN $1 AND $2 OR processed_at NOT BETWEEN received_at AND $3`, began, ended, ended), 0)
-}
-
 // now returns the database's time.
-func (db tables) now(t *testing.T) (now time.Time) {
+func (s *service) now(t *testing.T) (now time.Time) {
 	t.Helper()
 
 	clock := "SELECT clock_timestamp()"
-	if db.Engine == testdb.MySQL {
+	if s.Engine == testdb.MySQL {
 		clock = "SELECT UTC_TIMESTAMP(6)"
 	}
 
-	require.OK(t, db.QueryRowContext(t.Context(), clock).Scan(&now))
+	require.OK(t, s.QueryRowContext(t.Context(), clock).Scan(&now))
 
 	return now
 }
 
 // store makes the library store new events, without handling them.
-func store(t *testing.T, db tables, consumer string, events int) {
+func (s *service) store(t *testing.T, consumer string, events int) {
 	t.Helper()
 
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
-	sub, err := db.New(t).Subscriber(consumer, broker)
+	sub, err := s.New(t).Subscriber(consumer, broker)
 	require.OK(t, err)
 
 	_, err = sub.Subscribe(context.Background(), "orders")
 	require.OK(t, err)
 
-	for n := range events {
-		require.OK(t, broker.Publish("orders", newMessage(eventName(n))))
+	for _, event := range eventNames(events) {
+		require.OK(t, broker.Publish("orders", newMessage(event)))
 	}
 
-	require.Eventually(t, "all events are stored", func() bool { return db.unfinished(t) == 2*events })
+	require.Eventually(t, "all events are stored", func() bool { return process.Unfinished(t, s.DB) == 2*events })
 	require.OK(t, sub.Close())
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/storing/crash/worker"
 )
@@ -21,10 +23,7 @@ import (
 const workerVariable = "INBOX_CRASH_WORKER"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(workerVariable) != "" {
-		worker.Main()
-	}
-
+	process.Main(workerVariable, worker.Run)
 	running.SetParallel(4)
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
@@ -37,9 +36,9 @@ func newSeed(t *testing.T) uint64 {
 
 	if given := os.Getenv("INBOX_TEST_SEED"); given != "" {
 		var err error
-		if seed, err = strconv.ParseUint(given, 10, 64); err != nil {
-			t.Fatalf("INBOX_TEST_SEED: %v", err)
-		}
+
+		seed, err = strconv.ParseUint(given, 10, 64)
+		require.OK(t, err)
 	}
 
 	t.Logf("INBOX_TEST_SEED=%d", seed)

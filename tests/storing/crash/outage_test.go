@@ -4,10 +4,10 @@ package crash
 
 import (
 	"context"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -20,19 +20,18 @@ func TestDatabaseThatGoesAwayForLongerThanALease(t *testing.T) {
 	t.Parallel()
 	forEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, func(t *testing.T, engine testdb.Engine) {
 		o := startOutage(t, engine, "hold", 5*time.Second)
-		told := newTally()
-		other := start(t, told, o.args...)
-		other.release(t)
+		o.spec.Broker = "" // the other worker only dispatches what is stored
+		other := o.start(t)
+		other.Send(t, release)
 		o.during(t, func() {
-			require.Eventually(t, "handlers hear that they lost their leases", func() bool { return o.told.of("hold lost") == o.inHand })
-			require.OK(t, o.worker.signal(syscall.SIGSTOP))
+			require.Eventually(t, "handlers hear that they lost their leases", func() bool { return o.worker.Told.Count("hold lost") == o.inHand })
+			o.worker.Freeze(t)
 		})
-		require.Eventually(t, "the other worker handles what was lost", func() bool { return told.of("hold done") == o.inHand })
-		require.OK(t, o.worker.signal(syscall.SIGCONT))
-		o.worker.release(t)
+		require.Eventually(t, "the other worker handles what was lost", func() bool { return other.Told.Count("hold done") == o.inHand })
+		o.worker.Thaw(t)
+		o.worker.Send(t, release)
 		o.requireAllFinished(t)
-		other.stop(t)
-		require.Equal(t, "effects", o.db.effects(t, "once"), effects{Rows: o.published, Events: o.published})
+		o.requireOnce(t, "once", o.published)
 	})
 }
 
@@ -42,23 +41,22 @@ func TestDatabaseThatGoesAwayForLessThanALease(t *testing.T) {
 	forEach(t, []testdb.Engine{testdb.PQ}, func(t *testing.T, engine testdb.Engine) {
 		o := startOutage(t, engine, "gate", 10*time.Minute)
 		o.during(t, func() {
-			o.worker.release(t)
-			require.Eventually(t, "handlers finish", func() bool { return o.told.of("gate done") == o.inHand })
+			o.worker.Send(t, release)
+			require.Eventually(t, "handlers finish", func() bool { return o.worker.Told.Count("gate done") == o.inHand })
 		})
 		o.requireAllFinished(t)
-		require.Equal(t, "calls of the handler", o.told.of("gate called"), o.published)
+		require.Equal(t, "calls of the handler", o.worker.Told.Count("gate called"), o.published)
 	})
 }
 
 // outage is a worker whose database goes down.
 type outage struct {
+	*service
+
 	consumer          string
-	args              []string // of a worker that only dispatches what is stored
-	db                tables
 	server            servers.Server
 	producer          *producer
-	worker            *process
-	told              *tally
+	worker            *process.Instance
 	inHand, published int
 }
 
@@ -68,17 +66,17 @@ func startOutage(t *testing.T, engine testdb.Engine, handler string, lease time.
 
 	const concurrency = 16
 
-	broker, err := servers.FromEnv("rabbitmq")
-	require.OK(t, err)
-
-	o := &outage{consumer: handler, server: startServer(t, engine.Server()), told: newTally(), inHand: concurrency}
-	o.db = newTables(t, testdb.OpenOn(t, engine, o.server.Addr()))
-	o.producer = &producer{addr: broker, topic: o.db.Schema, handled: func() int { return o.published }}
-	o.args = o.db.args("-topic="+o.db.Schema, "-handlers="+handler, "-lease="+lease.String(), "-attempts=1")
-	o.worker = start(t, o.told, append(o.args, "-broker="+broker)...)
+	o := &outage{consumer: handler, server: process.StartServer(t, engine.Server()), inHand: concurrency}
+	o.service = newService(t, testdb.OpenOn(t, engine, o.server.Addr()), handler)
+	o.spec.Broker = servers.Addr(t, "rabbitmq")
+	o.spec.Topic = o.Schema
+	o.spec.Lease = lease
+	o.spec.Attempts = 1
+	o.producer = &producer{addr: o.spec.Broker, topic: o.spec.Topic, handled: func() int { return o.published }}
+	o.worker = o.start(t)
 
 	o.publish(t, concurrency)
-	require.Eventually(t, "a worker has its hands full", func() bool { return o.told.of(handler+" called") == concurrency })
+	require.Eventually(t, "a worker has its hands full", func() bool { return o.worker.Told.Count(handler+" called") == concurrency })
 
 	return o
 }
@@ -101,16 +99,13 @@ func (o *outage) during(t *testing.T, fn func()) {
 	require.OK(t, o.server.Kill())
 	o.publish(t, 10)
 	fn()
-	require.Equal(t, "messages that the broker got back", o.told.of(o.consumer+" nacked"), 0)
-	require.Equal(t, "duplicates of what could not be stored", o.told.of(o.consumer+" duplicate"), 0)
+	require.Equal(t, "messages that the broker got back", o.worker.Told.Count(o.consumer+" nacked"), 0)
+	require.Equal(t, "duplicates of what could not be stored", o.worker.Told.Count(o.consumer+" duplicate"), 0)
 	require.OK(t, o.server.Start(context.Background()))
 }
 
 func (o *outage) requireAllFinished(t *testing.T) {
 	t.Helper()
-	require.Eventually(t, "every event is in the ledger", func() bool {
-		return o.db.Int(t, "SELECT count(*) FROM "+o.db.Inbox()) == o.published
-	})
-	require.Eventually(t, "every event is finished", func() bool { return o.db.unfinished(t) == 0 })
-	o.worker.stop(t)
+	require.Eventually(t, "every event is in the ledger", func() bool { return o.Count(t, "inbox") == o.published })
+	o.workers.Finish(t, o.DB)
 }

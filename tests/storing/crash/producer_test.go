@@ -11,6 +11,8 @@ import (
 	wamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // producer publishes events in Watermill's format, but in batches, and repeats each until RabbitMQ has confirmed it. It
@@ -53,7 +55,9 @@ func shuffle(random *rand.Rand, part []int) {
 	random.Shuffle(len(part), func(i, j int) { part[i], part[j] = part[j], part[i] })
 }
 
-func eventName(n int) string { return fmt.Sprintf("order-%d", n) }
+const eventFormat = "order-%d"
+
+func eventNames(n int) []string { return running.Numbered(eventFormat, n) }
 
 // run publishes the events. If the broker goes down, it continues where it was. It returns early if ctx ends.
 func (p *producer) run(ctx context.Context, order []int) error {
@@ -132,7 +136,7 @@ func (p *producer) publish(ctx context.Context, ch *amqp.Channel, events []int) 
 	var confirmations []*amqp.DeferredConfirmation
 
 	for _, event := range events {
-		publishing, err := wamqp.DefaultMarshaler{}.Marshal(newMessage(eventName(event)))
+		publishing, err := wamqp.DefaultMarshaler{}.Marshal(newMessage(fmt.Sprintf(eventFormat, event)))
 		if err != nil {
 			return err
 		}

@@ -3,16 +3,17 @@
 package crash
 
 import (
-	"context"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -41,88 +42,104 @@ func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 
 		seed := newSeed(t)
 		random := rand.New(rand.NewPCG(seed, 1))
-		database, broker := startServer(t, engine.Server()), startServer(t, "rabbitmq")
-		db := newTables(t, testdb.OpenOn(t, engine, database.Addr()))
+		database, broker := process.StartServer(t, engine.Server()), process.StartServer(t, "rabbitmq")
 		began := time.Now()
-		f := startFleet(t, random, workers, db.args("-broker="+broker.Addr(), "-topic=orders", "-handlers="+strings.Join(consumers, ","),
-			"-ingest=64", "-concurrency=32", "-lease="+lease.String(), "-trouble=20")...)
+
+		s := newService(t, testdb.OpenOn(t, engine, database.Addr()), consumers...)
+		s.spec.Broker = broker.Addr()
+		s.spec.Ingest = 64
+		s.spec.Concurrency = 32
+		s.spec.Lease = lease
+		s.spec.Trouble = 20
+		told := &s.workers.Told
+
+		for range workers {
+			s.spec.Seed = random.Uint64()
+			s.start(t)
+		}
 
 		order := plan(random, events)
 		publisher := &producer{addr: broker.Addr(), topic: "orders", handled: func() int {
-			return min(f.told.of("once called"), f.told.of("same called"), f.told.of("plain called"))
+			return min(told.Count("once called"), told.Count("same called"), told.Count("plain called"))
 		}}
-		published := make(chan error, 1)
-
-		go func() { published <- publisher.run(t.Context(), order) }()
+		published := running.Go(func() error { return publisher.run(t.Context(), order) })
 
 		defer func() {
 			if t.Failed() {
-				db.logState(t, publisher, events)
+				s.logState(t, publisher, events)
 			}
 		}()
 
-		var mishaps []func()
+		var stalled sync.WaitGroup
+		defer stalled.Wait()
 
-		add := func(n int, mishap func()) {
-			for range n {
-				mishaps = append(mishaps, mishap)
-			}
+		kill := func() {
+			s.workers.Live()[random.IntN(workers)].Kill(t)
+			s.spec.Seed = random.Uint64()
+			s.start(t) // waits, because a worker that finds no database ends
+		}
+		stall := func() {
+			victim := s.workers.Live()[random.IntN(workers)]
+			victim.Freeze(t)
+			stalled.Go(func() {
+				<-time.After(lease * 3 / 2)
+
+				_ = victim.Signal(syscall.SIGCONT) // fails if the worker has been killed meanwhile
+			})
+		}
+		restarts := []func(){
+			func() { restart(t, database, database.Kill) },
+			func() { restart(t, database, func() error { return database.Stop(t.Context()) }) },
+			func() { restart(t, broker, broker.Kill) },
 		}
 
-		add(kills, func() { f.kill(t) })
-		add(stalls, func() { f.stall(t, lease*3/2) })
-		add(1, func() { f.restart(t, database, database.Kill) })
-		add(1, func() { f.restart(t, database, func() error { return database.Stop(context.Background()) }) })
-		add(1, func() { f.restart(t, broker, broker.Kill) })
+		mishaps := slices.Concat(slices.Repeat([]func(){kill}, kills), slices.Repeat([]func(){stall}, stalls), restarts)
 		random.Shuffle(len(mishaps), func(i, j int) { mishaps[i], mishaps[j] = mishaps[j], mishaps[i] })
 
 		for i, mishap := range mishaps {
 			// Each event is handled at least once by each consumer.
 			when := (i + 1) * len(consumers) * events * 9 / 10 / len(mishaps)
-			await(t, "more events to be handled", func() bool {
-				f.requireAlive(t)
-
-				return f.told.of("once called", "same called", "plain called") >= when
-			})
+			s.workers.Await(t, "more events to be handled", func() bool { return told.Count("once called", "same called", "plain called") >= when })
 			mishap()
 		}
 
 		require.OK(t, <-published)
-		await(t, "every event to be handled", func() bool {
-			f.requireAlive(t)
-
-			return db.unfinished(t) == 0 && db.Int(t, "SELECT count(*) FROM "+db.Inbox()) >= len(consumers)*events
+		s.workers.Await(t, "every event to be handled", func() bool {
+			return process.Unfinished(t, s.DB) == 0 && s.Count(t, "inbox") >= len(consumers)*events
 		})
 
 		for _, consumer := range consumers {
-			await(t, "every duplicate to be delivered", func() bool {
+			s.workers.Await(t, "every duplicate to be delivered", func() bool {
 				n, err := publisher.waiting(consumer)
 
 				return err == nil && n == 0
 			})
 		}
 
-		f.stop(t)
+		stalled.Wait()
+		s.workers.Finish(t, s.DB)
 
 		seconds := time.Since(began).Seconds()
 
 		t.Logf("%d events published in %d messages, %d more unconfirmed; for each of %d consumers",
 			events, publisher.published, publisher.unconfirmed, len(consumers))
-		t.Logf("%d workers killed, %d stalled for %s, %d servers restarted; %.1f s", f.kills, f.stalled, lease*3/2, f.restarts, seconds)
+		t.Logf("%d workers killed, %d stalled for %s, %d servers restarted; %.1f s", kills, stalls, lease*3/2, len(restarts), seconds)
 
 		for _, consumer := range consumers {
-			t.Logf("%-5s %+v; %6d deliveries, %d nacked, %d duplicates; handler called %d times: %d done, %d failed, %d lost their lease",
-				consumer, db.effects(t, consumer), f.told.of(consumer+" delivered"), f.told.of(consumer+" nacked"), f.told.of(consumer+" duplicate"),
-				f.told.of(consumer+" called"), f.told.of(consumer+" done"), f.told.of(consumer+" failed"), f.told.of(consumer+" lost"))
+			t.Logf("%-5s %d effects; %6d deliveries, %d nacked, %d duplicates; handler called %d times: %d done, %d failed, %d lost their lease",
+				consumer, len(s.effects(t, consumer)), told.Count(consumer+" delivered"), told.Count(consumer+" nacked"), told.Count(consumer+" duplicate"),
+				told.Count(consumer+" called"), told.Count(consumer+" done"), told.Count(consumer+" failed"), told.Count(consumer+" lost"))
 		}
 
-		require.Equal(t, "effects in InTx", db.effects(t, "once"), effects{Rows: events, Events: events})
-		require.Equal(t, "effects in the middleware's transaction", db.effects(t, "same"), effects{Rows: events, Events: events})
-		require.Equal(t, "events with an effect without a transaction", db.effects(t, "plain").Events, events)
-		require.Equal(t, "events in the ledger", db.Int(t, "SELECT count(*) FROM "+db.Inbox()+" WHERE processed_at IS NOT NULL"), len(consumers)*events)
-		require.Equal(t, "rows in the ledger", db.Int(t, "SELECT count(*) FROM "+db.Inbox()), len(consumers)*events)
-		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
-		require.Equal(t, "dead letters", f.told.of("once dead", "same dead", "plain dead"), 0)
+		s.requireOnce(t, "once", events)
+		s.requireOnce(t, "same", events)
+
+		atLeastOnce := slices.Compact(slices.Sorted(slices.Values(s.effects(t, "plain"))))
+		process.RequireOnce(t, "events with an effect without a transaction", eventNames(events), atLeastOnce)
+		require.Equal(t, "events in the ledger", s.Int(t, "SELECT count(*) FROM "+s.Inbox()+" WHERE processed_at IS NOT NULL"), len(consumers)*events)
+		require.Equal(t, "rows in the ledger", s.Count(t, "inbox"), len(consumers)*events)
+		require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 0)
+		require.Equal(t, "dead letters", told.Count("once dead", "same dead", "plain dead"), 0)
 
 		happened := []string{"once duplicate", "same duplicate", "once failed", "same failed", "plain failed"}
 		if running.All() { // a short storm may end without a handler whose message was taken over
@@ -130,34 +147,32 @@ func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 		}
 
 		for _, expected := range happened {
-			if f.told.of(expected) == 0 {
+			if told.Count(expected) == 0 {
 				t.Errorf("nothing of this happened: %s", expected)
 			}
 		}
 	})
 }
 
+// restart takes a server down, by killing or stopping it, and starts it again.
+func restart(t *testing.T, server servers.Server, down func() error) {
+	t.Helper()
+	require.OK(t, down())
+	require.OK(t, server.Start(t.Context()))
+}
+
 // logState shows where the events of a failed storm are: in the broker, in the table, or nowhere.
-func (db tables) logState(t *testing.T, publisher *producer, events int) {
+func (s *service) logState(t *testing.T, publisher *producer, events int) {
 	t.Helper()
 
 	for _, consumer := range consumers {
-		var (
-			own         = " FROM " + db.Inbox() + " WHERE consumer = '" + consumer + "'"
-			unprocessed = db.Lines(t, "SELECT event_id"+own+" AND processed_at IS NULL")
-			recorded    = db.Lines(t, "SELECT event_id"+own)
-			missing     []string
-		)
-
-		for event := range events {
-			if !slices.Contains(recorded, eventName(event)) {
-				missing = append(missing, eventName(event))
-			}
-		}
+		own := " FROM " + s.Inbox() + " WHERE consumer = '" + consumer + "'"
+		unprocessed := s.Lines(t, "SELECT event_id"+own+" AND processed_at IS NULL")
+		recorded := process.Judge(eventNames(events), s.Lines(t, "SELECT event_id"+own))
 
 		waiting, err := publisher.waiting(consumer)
-		t.Logf("%s: %d messages wait in the broker (%v); unprocessed: %v; not on record: %v", consumer, waiting, err, unprocessed, missing)
+		t.Logf("%s: %d messages wait in the broker (%v); unprocessed: %v; on record: %v", consumer, waiting, err, unprocessed, recorded)
 	}
 
-	t.Logf("%d messages are stored", db.Count(t, "inbox_payloads"))
+	t.Logf("%d messages are stored", s.Count(t, "inbox_payloads"))
 }

@@ -2,11 +2,11 @@ package crash
 
 import (
 	"testing"
-	"time"
 
-	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/storing/crash/worker"
 )
 
 // consumers are those of the storm: they write their effects in InTx, in the middleware's transaction, and in none.
@@ -31,10 +31,15 @@ func forEach(t *testing.T, engines []testdb.Engine, fn func(t *testing.T, engine
 	}
 }
 
-// tables are a migrated inbox, and tables for effects without unique constraints.
-type tables struct{ *testdb.DB }
+// service is a migrated inbox, a table without unique constraints for each consumer's effects, and the workers.
+type service struct {
+	*testdb.DB
 
-func newTables(t *testing.T, db *testdb.DB) tables {
+	workers *process.Fleet
+	spec    worker.Spec // of the next worker
+}
+
+func newService(t *testing.T, db *testdb.DB, handlers ...string) *service {
 	t.Helper()
 	db.New(t)
 
@@ -42,34 +47,35 @@ func newTables(t *testing.T, db *testdb.DB) tables {
 		db.Exec(t, "CREATE TABLE "+db.Table(name)+" (event text NOT NULL)")
 	}
 
-	return tables{db}
+	return &service{
+		DB:   db,
+		spec: worker.Spec{Database: process.DatabaseOf(db), Topic: "orders", Handlers: handlers},
+		workers: &process.Fleet{
+			Variable: workerVariable, KnownRace: process.ReconnectRace,
+			Env: []string{"GOGC=100"}, // the limits on a worker's memory assume the default
+		},
+	}
 }
 
-// args returns the arguments of a worker that uses these tables.
-func (db tables) args(more ...string) []string {
-	return append([]string{"-driver=" + db.Engine.Driver, "-dsn=" + db.DSN, "-schema=" + db.Schema}, more...)
-}
-
-// unfinished returns the number of stored messages and unprocessed events.
-func (db tables) unfinished(t *testing.T) int {
+// start runs a worker, and returns when its router is running.
+func (s *service) start(t *testing.T) *process.Instance {
 	t.Helper()
 
-	return db.Int(t, `SELECT (SELECT count(*) FROM `+db.Table("inbox_payloads")+`)
-		+ (SELECT count(*) FROM `+db.Inbox()+` WHERE processed_at IS NULL)`)
+	return s.workers.Start(t, s.spec)
 }
 
-// effects are what a handler has written: so many rows, about so many events.
-type effects struct{ Rows, Events int }
+// release is the line that lets a worker's handlers "hold" and "gate" continue.
+const release = "go"
 
-func (db tables) effects(t *testing.T, table string) (e effects) {
+// effects returns the event of each row that a consumer has written.
+func (s *service) effects(t *testing.T, consumer string) []string {
 	t.Helper()
 
-	require.OK(t, db.QueryRowContext(t.Context(), `SELECT count(*), count(DISTINCT event) FROM `+db.Table(table)).Scan(&e.Rows, &e.Events))
-
-	return e
+	return s.Lines(t, "SELECT event FROM "+s.Table(consumer))
 }
 
-func await(t *testing.T, what string, condition func() bool) {
+// requireOnce fails unless a consumer has written one row for each of the first events, and no other.
+func (s *service) requireOnce(t *testing.T, consumer string, events int) {
 	t.Helper()
-	require.EventuallyWithin(t, 5*time.Minute, what, condition)
+	process.RequireOnce(t, "the effects of "+consumer, eventNames(events), s.effects(t, consumer))
 }

@@ -4,21 +4,19 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // handlers are the consumers. The payload of a message is the name of its event.
 type handlers struct {
-	db       *sqlx.DB
-	insert   map[string]string // statements that write the effect of an event, by the name of their table
+	db       *testdb.DB
 	trouble  int
 	released chan struct{}
 	release  func()
@@ -30,21 +28,15 @@ type handlers struct {
 // sameTx is the name of the handler whose messages are not stored before it has failed.
 const sameTx = "same"
 
-func newHandlers(db *sqlx.DB, set settings) *handlers {
+func newHandlers(db *testdb.DB, spec Spec) *handlers {
 	released := make(chan struct{})
-	insert := make(map[string]string)
-
-	for _, table := range []string{"once", "plain", sameTx} {
-		insert[table] = db.Rebind(fmt.Sprintf(`INSERT INTO %s.%s (event) VALUES (?)`, set.schema, table))
-	}
 
 	return &handlers{
 		db:       db,
-		insert:   insert,
-		trouble:  set.trouble,
+		trouble:  spec.Trouble,
 		released: released,
 		release:  sync.OnceFunc(func() { close(released) }),
-		random:   rand.New(rand.NewPCG(set.seed, 0)),
+		random:   rand.New(rand.NewPCG(spec.Seed, 0)),
 	}
 }
 
@@ -55,7 +47,6 @@ func (h *handlers) named(name string) message.NoPublishHandlerFunc {
 		sameTx:  h.writeSameTx,
 		"hold":  h.hold,
 		"gate":  h.gate,
-		"noop":  func(*message.Message) error { return nil },
 	}[name]
 
 	return func(msg *message.Message) error {
@@ -79,6 +70,13 @@ func (h *handlers) named(name string) message.NoPublishHandlerFunc {
 
 var errTrouble = errors.New("trouble")
 
+// write writes the effect of an event to a table.
+func (h *handlers) write(ctx context.Context, target testdb.Execer, table string, msg *message.Message) error {
+	_, err := target.ExecContext(ctx, h.db.Bind("INSERT INTO "+h.db.Table(table)+" (event) VALUES ($1)"), string(msg.Payload))
+
+	return err
+}
+
 // writeOnce writes its effect in InTx, which also completes the message. It may fail before, in or after the
 // transaction.
 func (h *handlers) writeOnce(msg *message.Message) error {
@@ -87,7 +85,7 @@ func (h *handlers) writeOnce(msg *message.Message) error {
 	}
 
 	err := inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-		if _, err := tx.ExecContext(msg.Context(), h.insert["once"], string(msg.Payload)); err != nil {
+		if err := h.write(msg.Context(), tx, "once", msg); err != nil {
 			return err
 		}
 
@@ -107,7 +105,7 @@ func (h *handlers) writeSameTx(msg *message.Message) error {
 	}
 
 	tx, _ := inbox.TxFromContext(msg.Context())
-	if _, err := tx.ExecContext(msg.Context(), h.insert[sameTx], string(msg.Payload)); err != nil {
+	if err := h.write(msg.Context(), tx, sameTx, msg); err != nil {
 		return err
 	}
 
@@ -120,7 +118,7 @@ func (h *handlers) writePlain(msg *message.Message) error {
 		return err
 	}
 
-	if _, err := h.db.ExecContext(context.WithoutCancel(msg.Context()), h.insert["plain"], string(msg.Payload)); err != nil {
+	if err := h.write(context.WithoutCancel(msg.Context()), h.db, "plain", msg); err != nil {
 		return err
 	}
 
@@ -129,12 +127,11 @@ func (h *handlers) writePlain(msg *message.Message) error {
 
 // hold waits until it is released, and then writes its effect if the message's lease was not lost.
 func (h *handlers) hold(msg *message.Message) error {
-	select {
-	case <-h.released:
-		return h.writeOnce(msg)
-	case <-msg.Context().Done():
-		return context.Cause(msg.Context())
+	if err := h.gate(msg); err != nil {
+		return err
 	}
+
+	return h.writeOnce(msg)
 }
 
 // gate waits until it is released. It does not use the database.

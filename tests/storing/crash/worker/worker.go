@@ -8,87 +8,55 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"os"
 	"runtime"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-	_ "github.com/go-sql-driver/mysql"
-	_ "github.com/jackc/pgx/v5/stdlib"
-	"github.com/jmoiron/sqlx"
-	_ "github.com/lib/pq"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-type settings struct {
-	driver        string
-	dsn, schema   string
-	broker, topic string
-	handlers      string
-	concurrency   int
-	ingest        int
-	lease, skew   time.Duration
-	attempts      int
-	trouble       int
-	seed          uint64
+// Spec configures a worker. A zero value leaves the default.
+type Spec struct {
+	process.Database
+
+	Broker      string // RabbitMQ; without it, the worker only dispatches what is stored
+	Topic       string
+	Handlers    []string // each is a consumer
+	Concurrency int      // messages dispatched at a time
+	Ingest      int      // subscriptions to the broker for each handler
+	Lease       time.Duration
+	Attempts    int           // until a message is a dead letter
+	Trouble     int           // of 1,000 handler calls, how many fail at each point where they can
+	Seed        uint64        // of what happens at random
+	Skew        time.Duration // how far the clock of the database is ahead
 }
 
-// Main runs a worker with the arguments of the process, and exits.
-func Main() {
-	var set settings
-
-	flags := flag.NewFlagSet("worker", flag.ExitOnError)
-	flags.StringVar(&set.driver, "driver", "", "of the database: postgres, pgx or mysql")
-	flags.StringVar(&set.dsn, "dsn", "", "of the database with the tables")
-	flags.StringVar(&set.schema, "schema", "public", "of the inbox and of the tables that handlers write to")
-	flags.StringVar(&set.broker, "broker", "", "RabbitMQ; without it the worker dispatches what is stored")
-	flags.StringVar(&set.topic, "topic", "", "of the messages")
-	flags.StringVar(&set.handlers, "handlers", "", "names of handlers, separated by commas; each is a consumer")
-	flags.IntVar(&set.concurrency, "concurrency", 0, "messages dispatched at a time, instead of the default")
-	flags.IntVar(&set.ingest, "ingest", 1, "subscriptions to the broker for each handler")
-	flags.DurationVar(&set.lease, "lease", 0, "instead of the default")
-	flags.IntVar(&set.attempts, "attempts", 0, "until a message is a dead letter, instead of the default")
-	flags.IntVar(&set.trouble, "trouble", 0, "of 1,000 handler calls, how many fail at each point where they can")
-	flags.Uint64Var(&set.seed, "seed", 0, "of what happens at random")
-	flags.DurationVar(&set.skew, "skew", 0, "how far the clock of the database is ahead")
-	_ = flags.Parse(os.Args[1:]) // exits on an error
-
+// Run runs a worker.
+func Run(spec Spec) error {
 	log := watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
-	if err := run(set, log); err != nil {
-		log.Error("Worker failed", err, nil)
-		os.Exit(1)
-	}
 
-	os.Exit(0)
-}
-
-func run(set settings, log watermill.LoggerAdapter) error {
-	pool, err := Open(set.driver, set.dsn, set.skew)
+	pool, err := Open(spec.Engine.Driver, spec.DSN, spec.Skew)
 	if err != nil {
 		return err
 	}
 
-	db := sqlx.NewDb(pool, set.driver)
+	db := &testdb.DB{DB: pool, Engine: spec.Engine, Schema: spec.Schema}
 	defer db.Close()
 
 	db.SetMaxOpenConns(40)
 	db.SetMaxIdleConns(40)
 
-	dialect := inbox.Postgres
-	if set.driver == "mysql" {
-		dialect = inbox.MySQL
-	}
-
-	ib, err := inbox.New(db.DB, dialect, append(running.Batching(), inbox.WithTable(set.schema+".inbox"), inbox.WithLogger(log),
+	ib, err := db.NewInbox(append(running.Batching(), inbox.WithLogger(log),
 		inbox.WithHooks(inbox.Hooks{
 			Duplicate: func(_ context.Context, ev inbox.Event) { tell(ev.Consumer, "duplicate") },
 			Dead:      func(_ context.Context, ev inbox.Event, _ error) { tell(ev.Consumer, "dead") },
@@ -102,15 +70,15 @@ func run(set settings, log watermill.LoggerAdapter) error {
 		return err
 	}
 
-	h := newHandlers(db, set)
+	h := newHandlers(db, spec)
 
-	for name := range strings.SplitSeq(set.handlers, ",") {
-		sub, err := subscribe(ib, name, set, log)
+	for _, name := range spec.Handlers {
+		sub, err := subscribe(ib, name, spec, log)
 		if err != nil {
 			return err
 		}
 
-		handler := router.AddConsumerHandler(name, set.topic, sub, h.named(name))
+		handler := router.AddConsumerHandler(name, spec.Topic, sub, h.named(name))
 		if name == sameTx {
 			handler.AddMiddleware(ib.Middleware)
 		}
@@ -122,7 +90,7 @@ func run(set settings, log watermill.LoggerAdapter) error {
 
 	select {
 	case <-router.Running():
-		tell("worker", "runs")
+		process.Ready()
 	case err := <-stopped:
 		return err
 	}
@@ -138,27 +106,27 @@ func run(set settings, log watermill.LoggerAdapter) error {
 	return errors.Join(router.Close(), <-stopped)
 }
 
-func subscribe(ib *inbox.Inbox, consumer string, set settings, log watermill.LoggerAdapter) (message.Subscriber, error) {
-	opts := []inbox.SubscriberOption{inbox.WithBackoff(50*time.Millisecond, time.Second), inbox.WithIngest(set.ingest)}
-	opts = append(opts, inbox.WithConcurrency(cmp.Or(set.concurrency, 16)))
+func subscribe(ib *inbox.Inbox, consumer string, spec Spec, log watermill.LoggerAdapter) (message.Subscriber, error) {
+	opts := []inbox.SubscriberOption{inbox.WithBackoff(50*time.Millisecond, time.Second), inbox.WithIngest(cmp.Or(spec.Ingest, 1))}
+	opts = append(opts, inbox.WithConcurrency(cmp.Or(spec.Concurrency, 16)))
 
-	if set.lease > 0 {
-		opts = append(opts, inbox.WithLease(set.lease))
+	if spec.Lease > 0 {
+		opts = append(opts, inbox.WithLease(spec.Lease))
 	}
 
-	if set.attempts > 0 {
-		opts = append(opts, inbox.WithMaxAttempts(set.attempts))
+	if spec.Attempts > 0 {
+		opts = append(opts, inbox.WithMaxAttempts(spec.Attempts))
 	}
 
 	if consumer == sameTx {
 		opts = append(opts, inbox.WithStoreOnFailure())
 	}
 
-	if set.broker == "" {
+	if spec.Broker == "" {
 		return ib.Subscriber(consumer, gochannel.NewGoChannel(gochannel.Config{}, log), opts...)
 	}
 
-	broker, err := rabbitMQ(set.broker, consumer, log)
+	broker, err := rabbitMQ(spec.Broker, consumer, log)
 	if err != nil {
 		return nil, err
 	}
