@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -104,15 +105,12 @@ func (r route) initialize(t *testing.T) {
 	t.Helper()
 
 	sub, err := r.subscriber(running.Log(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
+
 	defer mustClose(t, sub)
 
 	if initializer, ok := sub.(message.SubscribeInitializer); ok {
-		if err := initializer.SubscribeInitialize(r.Topic); err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, initializer.SubscribeInitialize(r.Topic))
 	}
 }
 

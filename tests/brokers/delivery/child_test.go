@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // childVariable is set in processes that run a consumer instead of the tests. It contains the childSpec.
@@ -27,9 +29,8 @@ const childVariable = "INBOX_TEST_BROKERS_CHILD"
 type childSpec struct {
 	process.Database
 
-	Route   route
-	Effects string // table
-	Output  route  // without a topic, the handler returns nothing
+	Route  route
+	Output route // without a topic, the handler returns nothing
 	// Hang is the step at which the process stops for ever, for the event after HangAfter others.
 	Hang      point
 	HangAfter int64
@@ -44,21 +45,16 @@ const (
 	afterCommit  point = "after_commit"  // outputs are not published, and the message is not acked
 )
 
-func runChild(spec childSpec) error {
-	c := &childProcess{childSpec: spec, log: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, nil)))}
-
-	return c.run()
-}
-
 type childProcess struct {
 	childSpec
 
+	db      *testdb.DB
 	handled atomic.Int64
 	log     watermill.LoggerAdapter
 }
 
-func (c *childProcess) run() error {
-	db, err := c.Open()
+func runChild(spec childSpec) error {
+	db, err := spec.Open()
 	if err != nil {
 		return err
 	}
@@ -67,14 +63,15 @@ func (c *childProcess) run() error {
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib, err := db.NewInbox(inbox.WithLogger(c.log), inbox.WithHooks(inbox.Hooks{
-		Processed: func(_ context.Context, ev inbox.Event) {
-			c.hangAt(afterCommit, ev.ID)
-			c.tell("processed", ev.ID)
-		},
-		Duplicate: func(_ context.Context, ev inbox.Event) { c.tell("duplicate", ev.ID) },
-		Failed:    func(_ context.Context, ev inbox.Event, _ error) { c.tell("failed", ev.ID) },
-	}))
+	c := &childProcess{childSpec: spec, db: db, log: watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, nil)))}
+
+	ib, err := db.NewInbox(inbox.WithLogger(c.log), inbox.WithHooks(hooks(func(line string) {
+		if event, ok := strings.CutPrefix(line, "processed "); ok {
+			c.hangAt(afterCommit, event)
+		}
+
+		tell(line)
+	})))
 	if err != nil {
 		return err
 	}
@@ -100,12 +97,14 @@ func (c *childProcess) run() error {
 	}()
 
 	if c.Route.broker().inProcess() && c.Output.Topic != "" {
-		stop, err := collect(c.Output, c.log, func(event, uuid string) { c.tell("output", event+" "+uuid) })
+		stop, err := collect(c.Output, c.log, tell)
 		if err != nil {
 			return err
 		}
 		defer stop()
 	}
+
+	process.Ready()
 
 	return c.produce(os.Stdin)
 }
@@ -128,11 +127,11 @@ func (c *childProcess) produce(from io.Reader) (err error) {
 
 		for err := pub.Publish(c.Route.Topic, newMessage(event)); err != nil; err = pub.Publish(c.Route.Topic, newMessage(event)) {
 			c.log.Error("Publishing failed", err, watermill.LogFields{"event": event})
-			c.tell("refused", event)
+			tell("refused " + event)
 			<-pause.C
 		}
 
-		c.tell("published", event)
+		tell("published " + event)
 	}
 
 	return events.Err()
@@ -140,9 +139,9 @@ func (c *childProcess) produce(from io.Reader) (err error) {
 
 func (c *childProcess) handle(msg *message.Message) (outputs []*message.Message, err error) {
 	if c.Output.Topic == "" {
-		err = record(msg, c.Effects, "")
+		err = record(c.db, msg)
 	} else {
-		outputs, err = invoice(msg, c.Effects)
+		outputs, err = invoice(c.db, msg)
 	}
 
 	if err == nil {
@@ -159,12 +158,10 @@ func (c *childProcess) handle(msg *message.Message) (outputs []*message.Message,
 // hangAt tells the parent that the process has reached the step, and waits to be killed.
 func (c *childProcess) hangAt(p point, event string) {
 	if c.Hang == p && c.handled.Add(1) > c.HangAfter {
-		c.tell("hangs", event)
+		tell("hangs " + event)
 		select {}
 	}
 }
 
 // tell prints a line without buffering, so that nothing is lost when the process is killed.
-func (c *childProcess) tell(what, about string) {
-	fmt.Fprintf(os.Stdout, "%s %s\n", what, about)
-}
+func tell(line string) { fmt.Println(line) }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -12,25 +13,21 @@ func TestProcessKilledBetweenCommitAndAck(t *testing.T) {
 		f := newFixture(t, b)
 		f.publishFor(t, 40)
 
-		var killed []string
+		var last string // the event at the last kill
 
 		for _, after := range running.Some(5, 10) {
-			p := f.startProcess(t, afterCommit, after, nil)
-			event := receive(t, "a commit", p.hanging)
-			p.kill(t)
-
+			event := f.killAt(t, afterCommit, after)
 			if n := f.db.Effects(t)[event]; n != 1 {
 				t.Errorf("%s has %d effects after its commit", event, n)
 			}
 
-			killed = append(killed, event)
+			last = event
 		}
 
-		p := f.startProcess(t, nowhere, 0, nil)
+		p := f.startProcess(t, nowhere, 0)
 		f.awaitEffects(t, 40)
-		p.awaitDuplicateOf(t, killed[len(killed)-1])
-		p.stop(t)
-		f.requireOnce(t)
+		await(t, "the redelivery of "+last, func() bool { return p.Told.Count("duplicate "+last) > 0 })
+		f.finish(t)
 	})
 }
 
@@ -41,19 +38,15 @@ func TestProcessKilledBeforeCommit(t *testing.T) {
 		f.publishFor(t, 40)
 
 		for _, after := range running.Some(5, 10) {
-			p := f.startProcess(t, beforeCommit, after, nil)
-			event := receive(t, "a written row", p.hanging)
-			p.kill(t)
-
+			event := f.killAt(t, beforeCommit, after)
 			if n := f.db.Effects(t)[event]; n != 0 {
 				t.Errorf("%s has %d effects without a commit", event, n)
 			}
 		}
 
-		p := f.startProcess(t, nowhere, 0, nil)
+		f.startProcess(t, nowhere, 0)
 		f.awaitEffects(t, 40)
-		p.stop(t)
-		f.requireOnce(t)
+		f.finish(t)
 	})
 }
 
@@ -63,8 +56,8 @@ func TestTwoProcessesShareTheWorkAndOneIsKilled(t *testing.T) {
 	t.Parallel()
 	onEveryBroker(t, func(t *testing.T, b *broker) {
 		f := newFixture(t, b)
-		first := f.startProcess(t, nowhere, 0, nil)
-		second := f.startProcess(t, nowhere, 0, nil)
+		first := f.startProcess(t, nowhere, 0)
+		second := f.startProcess(t, nowhere, 0)
 
 		// This may take as long as a rebalance. Events that the other process has handled do not come again.
 		await(t, "both to work", func() bool {
@@ -72,13 +65,13 @@ func TestTwoProcessesShareTheWorkAndOneIsKilled(t *testing.T) {
 				f.sendTwice(t, f.newEvents(20), first, second)
 			}
 
-			return first.told.acked() >= 20 && second.told.acked() >= 20
+			return acked(first) >= 20 && acked(second) >= 20
 		})
 		f.sendTwice(t, f.newEvents(20), first, second)
-		first.kill(t)
+		first.Kill(t)
 		f.sendTwice(t, f.newEvents(20), second)
 
-		third := f.startProcess(t, nowhere, 0, nil)
+		third := f.startProcess(t, nowhere, 0)
 		f.awaitEffects(t, len(f.events))
 
 		if b.inProcess() {
@@ -87,24 +80,22 @@ func TestTwoProcessesShareTheWorkAndOneIsKilled(t *testing.T) {
 			await(t, "every delivery to be acked", func() bool { return f.backlog(first, second, third) <= 0 })
 		}
 
-		second.stop(t)
-		third.stop(t)
-		f.requireOnce(t)
+		f.finish(t)
 	})
 }
 
 // backlog returns the number of published messages that no process has acked.
-func (f *fixture) backlog(processes ...*consumerProcess) int {
-	acked := 0
+func (f *fixture) backlog(processes ...*process.Instance) int {
+	backlog := 2 * len(f.events)
 	for _, p := range processes {
-		acked += p.told.acked()
+		backlog -= acked(p)
 	}
 
-	return 2*len(f.events) - acked
+	return backlog
 }
 
 // sendTwice publishes every event in two messages: to the broker, or to each process if the broker is part of it.
-func (f *fixture) sendTwice(t *testing.T, events []string, processes ...*consumerProcess) {
+func (f *fixture) sendTwice(t *testing.T, events []string, processes ...*process.Instance) {
 	t.Helper()
 
 	for range 2 {
@@ -115,7 +106,7 @@ func (f *fixture) sendTwice(t *testing.T, events []string, processes ...*consume
 		}
 
 		for _, p := range processes {
-			p.send(t, events...)
+			p.Send(t, events...)
 		}
 	}
 }
@@ -128,10 +119,4 @@ func (f *fixture) publishFor(t *testing.T, n int) {
 	if events := f.newEvents(n); !f.broker().inProcess() {
 		f.send(t, events...)
 	}
-}
-
-// awaitDuplicateOf waits until the process has received an event that was handled before.
-func (p *consumerProcess) awaitDuplicateOf(t *testing.T, event string) {
-	t.Helper()
-	await(t, "the redelivery of "+event, func() bool { return p.told.duplicatesOf(event) > 0 })
 }

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -19,11 +19,13 @@ import (
 type fixture struct {
 	route
 
-	db     *testdb.DB
-	inbox  *inbox.Inbox
-	told   *tally // by the inbox's hooks
-	log    watermill.LoggerAdapter
-	events []string // published so far
+	db        *testdb.DB
+	inbox     *inbox.Inbox
+	processes process.Fleet
+	told      *process.Tally // by the inbox's hooks, by the processes, and by the reader of output
+	log       watermill.LoggerAdapter
+	events    []string // published so far
+	output    route    // for the handler's messages; without a topic, it returns none
 }
 
 func newFixture(t *testing.T, b *broker) *fixture {
@@ -37,10 +39,13 @@ func newFixture(t *testing.T, b *broker) *fixture {
 func newFixtureOn(t *testing.T, r route, db *testdb.DB) *fixture {
 	t.Helper()
 
-	f := &fixture{route: r, db: db, told: newTally(), log: running.Log(t)}
+	f := &fixture{route: r, db: db, log: running.Log(t)}
+	f.processes = process.Fleet{Variable: childVariable, KnownRace: process.ReconnectRace}
+	f.told = &f.processes.Told
+
 	db.SetMaxOpenConns(poolSize)
 	db.EffectsTable(t)
-	f.inbox = db.New(t, inbox.WithHooks(f.told.hooks()), inbox.WithLogger(f.log))
+	f.inbox = db.New(t, inbox.WithHooks(hooks(f.told.Add)), inbox.WithLogger(f.log))
 
 	return f
 }
@@ -52,25 +57,16 @@ const poolSize = 6
 // consumer returns a service that handles events with record. Tests may change that.
 func (f *fixture) consumer() *consumer {
 	return &consumer{
-		route: f.route,
-		inbox: f.inbox,
-		handle: func(msg *message.Message) ([]*message.Message, error) {
-			return nil, record(msg, f.db.Table("effects"), "")
-		},
-		log: f.log,
+		route:  f.route,
+		inbox:  f.inbox,
+		handle: func(msg *message.Message) ([]*message.Message, error) { return nil, record(f.db, msg) },
+		log:    f.log,
 	}
 }
 
 // record is a handler's business logic: it writes a row for the event.
-func record(msg *message.Message, effects, note string) error {
-	tx, ok := inbox.TxFromContext(msg.Context())
-	if !ok {
-		return errors.New("no transaction in the context")
-	}
-
-	_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+effects+" (event, note) VALUES ($1, $2)", string(msg.Payload), note)
-
-	return err
+func record(db *testdb.DB, msg *message.Message) error {
+	return db.WriteEffectInTx(msg.Context(), string(msg.Payload))
 }
 
 // newMessage returns a message as producers publish it: with a new UUID each time, and always the same event id. It
@@ -106,22 +102,13 @@ func (f *fixture) send(t *testing.T, events ...string) {
 	t.Helper()
 
 	pub, err := f.publisher(f.log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
+
 	defer mustClose(t, pub)
 
 	for _, event := range events {
-		if err := pub.Publish(f.Topic, newMessage(event)); err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, pub.Publish(f.Topic, newMessage(event)))
 	}
-}
-
-// requireOnce fails unless each published event has exactly one effect.
-func (f *fixture) requireOnce(t *testing.T) {
-	t.Helper()
-	f.db.RequireOnce(t, f.events...)
 }
 
 func (f *fixture) awaitEffects(t *testing.T, n int) {

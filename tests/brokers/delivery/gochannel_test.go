@@ -32,27 +32,13 @@ var goChannel = &broker{
 	},
 }
 
-var goChannels struct {
-	sync.Mutex
-	byAddr map[string]*gochannel.GoChannel
-}
+var goChannels sync.Map // by address
 
 // goChannelAt returns this process's Pub/Sub with that address.
 func goChannelAt(addr string) *gochannel.GoChannel {
-	goChannels.Lock()
-	defer goChannels.Unlock()
+	pubSub, _ := goChannels.LoadOrStore(addr, gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{}))
 
-	if goChannels.byAddr == nil {
-		goChannels.byAddr = make(map[string]*gochannel.GoChannel)
-	}
-
-	pubSub, ok := goChannels.byAddr[addr]
-	if !ok {
-		pubSub = gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
-		goChannels.byAddr[addr] = pubSub
-	}
-
-	return pubSub
+	return pubSub.(*gochannel.GoChannel)
 }
 
 // Closing a GoChannel ends the broker; these two end a client of it.

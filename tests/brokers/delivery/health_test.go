@@ -11,38 +11,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-// presetOf returns the publisher and the subscriber of a broker's module.
-func presetOf(t *testing.T, b *broker, url string) (pub message.Publisher, sub message.Subscriber) {
-	t.Helper()
-
-	var pubErr, subErr error
-
-	switch b {
-	case rabbitMQ:
-		pub, pubErr = amqp.NewDurablePublisher(url)
-		sub, subErr = amqp.NewDurableSubscriber(url, "billing")
-	case kafkaBroker:
-		pub, pubErr = kafka.NewDurablePublisher(url)
-		sub, subErr = kafka.NewDurableSubscriber(url, "billing")
-	default:
-		pub, pubErr = nats.NewDurablePublisher(url)
-		sub, subErr = nats.NewDurableSubscriber(url, "billing")
-	}
-
-	require.OK(t, pubErr)
-	require.OK(t, subErr)
-
-	return pub, sub
-}
 
 // The middleware sees neither the subscriber nor the router, and after a restart not even the consumer's name.
 func TestHealthUnderTheMiddlewareAlone(t *testing.T) {
@@ -52,7 +27,7 @@ func TestHealthUnderTheMiddlewareAlone(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 
-			server, topic := startServer(t, b.server), "health_"+b.server
+			server, topic := process.StartServer(t, b.server), "health_"+b.server
 			db := testdb.Open(t, testdb.PQ)
 			db.SetTiming(t, func(d *timing.Durations) { d.Heartbeat = 100 * time.Millisecond })
 
@@ -70,7 +45,13 @@ func TestHealthUnderTheMiddlewareAlone(t *testing.T) {
 
 			start := func(events ...*message.Message) (stopRouter, stopUpkeep func()) {
 				ib, router := db.New(t, inbox.WithLogger(running.Log(t))), running.NewRouter(t)
-				pub, sub := presetOf(t, b, server.Addr())
+				preset := clients.Preset{Broker: b.server, URL: server.Addr()}
+
+				pub, err := preset.NewPublisher()
+				require.OK(t, err)
+
+				sub, err := preset.NewSubscriber("billing")
+				require.OK(t, err)
 
 				router.AddMiddleware(ib.Middleware)
 				router.AddConsumerHandler("billing", topic, sub, func(*message.Message) error { return nil })
@@ -104,7 +85,7 @@ func TestHealthUnderTheMiddlewareAlone(t *testing.T) {
 			awaitHealth("billing healthy, alarm: false")
 			require.OK(t, server.Stop(t.Context()))
 			awaitHealth("billing unready, alarm: true")
-			startAgain(t, server)
+			require.OK(t, server.Start(t.Context()))
 			awaitHealth("billing healthy, alarm: false")
 		})
 	}

@@ -6,6 +6,8 @@ import (
 	"context"
 	"testing"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -15,11 +17,11 @@ import (
 func TestDatabaseThatIsDownForAWhile(t *testing.T) {
 	t.Parallel()
 
-	server := startServer(t, "postgres")
+	server := process.StartServer(t, "postgres")
 
 	var (
 		fixtures  []*fixture
-		processes []*consumerProcess
+		processes []*process.Instance
 	)
 
 	for _, b := range brokers {
@@ -34,33 +36,32 @@ func TestDatabaseThatIsDownForAWhile(t *testing.T) {
 
 		f := newFixtureOn(t, r, db)
 		fixtures = append(fixtures, f)
-		processes = append(processes, f.startProcess(t, nowhere, 0, nil))
+		processes = append(processes, f.startProcess(t, nowhere, 0))
 	}
 
 	for _, end := range outages {
 		for i, f := range fixtures {
-			processes[i].send(t, f.newEvents(20)...)
+			processes[i].Send(t, f.newEvents(20)...)
 		}
 
-		await(t, "some events to be handled", func() bool { return processes[0].told.handled() >= len(fixtures[0].events)-10 })
-		end.now(t, server)
+		await(t, "some events to be handled", func() bool { return handled(processes[0]) >= len(fixtures[0].events)-10 })
+		require.OK(t, end.now(server))
 
 		for i, f := range fixtures {
-			processes[i].send(t, f.newEvents(20)...)
+			processes[i].Send(t, f.newEvents(20)...)
 		}
 
-		startAgain(t, server)
+		require.OK(t, server.Start(t.Context()))
 
 		for i, f := range fixtures {
 			await(t, f.Broker+" to deliver everything after the database was "+end.how, func() bool {
-				return processes[i].told.handled() == len(f.events)
+				return handled(processes[i]) == len(f.events)
 			})
 		}
 	}
 
-	for i, f := range fixtures {
-		processes[i].stop(t)
-		f.requireOnce(t)
+	for _, f := range fixtures {
+		f.finish(t)
 	}
 }
 
@@ -77,7 +78,7 @@ func TestBrokerThatIsDownForAWhile(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 
-			server := startServer(t, b.server)
+			server := process.StartServer(t, b.server)
 			db := testdb.Open(t, testdb.PQ)
 			brokerDB := db
 
@@ -86,25 +87,24 @@ func TestBrokerThatIsDownForAWhile(t *testing.T) {
 			}
 
 			f := newFixtureOn(t, newRouteOn(t, b, server.Addr(), brokerDB), db)
-			p := f.startProcess(t, nowhere, 0, nil)
+			p := f.startProcess(t, nowhere, 0)
 
 			for _, end := range running.Some(outages[i%2], outages[1-i%2]) { // at least some brokers are stopped, and others killed
-				p.send(t, f.newEvents(20)...)
-				await(t, "the broker to have some events", func() bool { return int(p.published.Load()) >= len(f.events)-10 })
-				end.now(t, server)
+				p.Send(t, f.newEvents(20)...)
+				await(t, "the broker to have some events", func() bool { return p.Told.Count("published") >= len(f.events)-10 })
+				require.OK(t, end.now(server))
 
-				before := p.refused.Load()
-				p.send(t, f.newEvents(20)...)
-				await(t, "publishing to fail", func() bool { return p.refused.Load() > before })
+				before := p.Told.Count("refused")
+				p.Send(t, f.newEvents(20)...)
+				await(t, "publishing to fail", func() bool { return p.Told.Count("refused") > before })
 
-				startAgain(t, server)
+				require.OK(t, server.Start(t.Context()))
 				await(t, "everything to be delivered after the broker was "+end.how, func() bool {
-					return p.told.handled() == len(f.events)
+					return handled(p) == len(f.events)
 				})
 			}
 
-			p.stop(t)
-			f.requireOnce(t)
+			f.finish(t)
 		})
 	}
 }
@@ -112,50 +112,8 @@ func TestBrokerThatIsDownForAWhile(t *testing.T) {
 // outages are the ways in which a server can go down.
 var outages = []struct {
 	how string
-	now func(t *testing.T, server servers.Server)
+	now func(server servers.Server) error
 }{
-	{"stopped", func(t *testing.T, server servers.Server) {
-		t.Helper()
-
-		if err := server.Stop(t.Context()); err != nil {
-			t.Error(err)
-		}
-	}},
-	{"killed", func(t *testing.T, server servers.Server) {
-		t.Helper()
-
-		if err := server.Kill(); err != nil {
-			t.Error(err)
-		}
-	}},
-}
-
-// startServer starts a server for one test.
-func startServer(t *testing.T, name string) servers.Server {
-	t.Helper()
-
-	server, err := servers.New(name, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() {
-		if err := server.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
-	startAgain(t, server)
-
-	return server
-}
-
-func startAgain(t *testing.T, server servers.Server) {
-	t.Helper()
-
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-
-	if err := server.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
+	{"stopped", func(server servers.Server) error { return server.Stop(context.Background()) }},
+	{"killed", servers.Server.Kill},
 }

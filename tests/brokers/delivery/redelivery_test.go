@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 func TestEventWhoseHandlerFailedFirstIsHandledOnRedelivery(t *testing.T) {
@@ -20,7 +22,7 @@ func TestEventWhoseHandlerFailedFirstIsHandledOnRedelivery(t *testing.T) {
 
 		c := f.consumer()
 		c.handle = func(msg *message.Message) ([]*message.Message, error) {
-			if err := record(msg, f.db.Table("effects"), ""); err != nil {
+			if err := record(f.db, msg); err != nil {
 				return nil, err
 			}
 
@@ -34,10 +36,10 @@ func TestEventWhoseHandlerFailedFirstIsHandledOnRedelivery(t *testing.T) {
 
 		f.awaitEffects(t, 40)
 		stop()
-		f.requireOnce(t)
+		f.finish(t)
 
 		for _, event := range f.events {
-			if f.told.failuresOf(event) == 0 {
+			if f.told.Count("failed "+event) == 0 {
 				t.Errorf("%s did not fail first", event)
 			}
 		}
@@ -58,7 +60,7 @@ func TestEventWhoseAckWasLostIsNotHandledAgain(t *testing.T) {
 		stop := f.consumer().start(t)
 		f.awaitEffects(t, 36)
 		stop()
-		f.requireOnce(t)
+		f.finish(t)
 	})
 }
 
@@ -72,9 +74,7 @@ func (f *fixture) loseAckAfter(t *testing.T, handled int) (event string) {
 	done := make(chan struct{})
 
 	sub, err := f.subscriber(f.log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.OK(t, err)
 
 	var (
 		calls   atomic.Int64
@@ -117,33 +117,23 @@ func (f *fixture) loseAckAfter(t *testing.T, handled int) (event string) {
 	}()
 
 	event = receive(t, "a commit", committed)
-
-	if err := sub.Close(); err != nil {
-		t.Error(err)
-	}
-
+	mustClose(t, sub)
 	close(closed)
 	<-done
 
 	return event
 }
 
-func (f *fixture) processed() int {
-	processed, _, _ := f.told.sums()
-
-	return processed
-}
-
 // awaitDuplicateOf runs a consumer until it has received an event that was handled before.
 func (f *fixture) awaitDuplicateOf(t *testing.T, event string) {
 	t.Helper()
 
-	before := f.told.duplicatesOf(event)
+	before := f.duplicatesOf(event)
 
 	stop := f.consumer().start(t)
 	defer stop()
 
-	await(t, "the redelivery of "+event, func() bool { return f.told.duplicatesOf(event) > before })
+	await(t, "the redelivery of "+event, func() bool { return f.duplicatesOf(event) > before })
 }
 
 // When a router closes, it cancels the messages in flight. Some handlers still finish; the other messages are handled
@@ -164,7 +154,7 @@ func TestRouterClosedWhileHandlersRunLosesAndDoublesNothing(t *testing.T) {
 		stop := f.consumer().start(t)
 		f.awaitEffects(t, 40)
 		stop()
-		f.requireOnce(t)
+		f.finish(t)
 	})
 }
 
@@ -177,8 +167,8 @@ func (f *fixture) closeDuring(t *testing.T, handled int) (event string) {
 	c := f.consumer()
 	c.around = append(c.around, keepCancellation)
 	c.handle = func(msg *message.Message) ([]*message.Message, error) {
-		err := record(msg, f.db.Table("effects"), "")
-		if err != nil || f.processed() < handled {
+		err := record(f.db, msg)
+		if err != nil || f.told.Count("processed") < handled {
 			return nil, err
 		}
 

@@ -29,7 +29,7 @@ func TestMovingToAnotherBrokerHalfWay(t *testing.T) {
 				stop()
 
 				old := f.route
-				unread := slices.DeleteFunc(slices.Clone(f.events), func(event string) bool { return f.told.acksOf(event) > 0 })
+				unread := slices.DeleteFunc(slices.Clone(f.events), func(event string) bool { return f.acksOf(event) > 0 })
 
 				f.route = newRoute(t, to, f.db)
 				f.send(t, f.events...)
@@ -37,7 +37,7 @@ func TestMovingToAnotherBrokerHalfWay(t *testing.T) {
 
 				f.route = old
 				f.drain(t, unread)
-				f.requireOnce(t)
+				f.finish(t)
 			})
 		}
 	}
@@ -49,13 +49,13 @@ func (f *fixture) drain(t *testing.T, events []string) {
 
 	before := make(map[string]int)
 	for _, event := range events {
-		before[event] = f.told.acksOf(event)
+		before[event] = f.acksOf(event)
 	}
 
 	stop := f.consumer().start(t)
 	defer stop()
 
 	for _, event := range events {
-		await(t, "the ack of "+event, func() bool { return f.told.acksOf(event) > before[event] })
+		await(t, "the ack of "+event, func() bool { return f.acksOf(event) > before[event] })
 	}
 }

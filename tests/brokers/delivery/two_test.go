@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -23,29 +24,24 @@ func TestTwoHandlersOfATopicBothGetEveryEvent(t *testing.T) {
 		f.publish(t, 20)
 
 		charges, err := f.subscriber(f.log)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
+
 		defer mustClose(t, charges)
 
 		mails, err := mailing.subscriber(f.log)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
+
 		defer mustClose(t, mails)
 
 		stored, err := f.inbox.Subscriber("mailer", mails)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.OK(t, err)
+
 		defer mustClose(t, stored)
 
 		router := message.NewDefaultRouter(f.log)
 
 		router.AddMiddleware(f.inbox.Middleware)
-		router.AddConsumerHandler("billing", f.Topic, charges, func(msg *message.Message) error {
-			return record(msg, f.db.Table("effects"), "")
-		})
+		router.AddConsumerHandler("billing", f.Topic, charges, func(msg *message.Message) error { return record(f.db, msg) })
 		router.AddConsumerHandler("mailer", f.Topic, stored, func(msg *message.Message) error {
 			return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 				return f.db.WriteEffect(msg.Context(), tx, "mail for "+string(msg.Payload))
@@ -57,9 +53,9 @@ func TestTwoHandlersOfATopicBothGetEveryEvent(t *testing.T) {
 		f.awaitEffects(t, 40)
 		stop()
 
-		want := f.events
+		var want []string
 		for _, event := range f.events {
-			want = append(want, "mail for "+event)
+			want = append(want, event, "mail for "+event)
 		}
 
 		f.db.RequireOnce(t, want...)

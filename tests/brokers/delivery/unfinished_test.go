@@ -34,7 +34,7 @@ func TestAHandlerThatWaitsForItsContextsEndRunsAgain(t *testing.T) {
 
 		c := f.consumer()
 		c.handle = func(msg *message.Message) ([]*message.Message, error) {
-			err := record(msg, f.db.Table("effects"), "")
+			err := record(f.db, msg)
 			waiting <- struct{}{}
 
 			<-msg.Context().Done()
@@ -49,6 +49,6 @@ func TestAHandlerThatWaitsForItsContextsEndRunsAgain(t *testing.T) {
 		stop = f.consumer().start(t)
 		f.awaitEffects(t, 1)
 		stop()
-		f.requireOnce(t)
+		f.finish(t)
 	})
 }
