@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -36,13 +35,10 @@ const (
 	poolSize = 8
 	// shortIdleLimit replaces the minute for which a frozen instance keeps its claims, except in the long form.
 	shortIdleLimit = 20 * time.Second
-	// started is the line that an instance prints when it has subscribed. Its other lines are its log.
-	started = "started"
 )
 
 // consumerSpec configures an instance of the consumer.
 type consumerSpec struct {
-	Binary         string // another build of this suite, or ""
 	Route          route
 	Wiring         wiring
 	Instance       int
@@ -52,11 +48,7 @@ type consumerSpec struct {
 
 // consume runs an instance until it is stopped, and then shuts it down as docs/shutdown.md describes.
 func consume(spec consumerSpec) error {
-	if spec.Binary != "" && spec.Binary != os.Args[0] {
-		return syscall.Exec(spec.Binary, []string{spec.Binary}, os.Environ())
-	}
-
-	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stdout, nil)))
+	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, nil)))
 
 	if !running.All() {
 		timing.Set(nil, func(d *timing.Durations) { d.Idle = shortIdleLimit })
@@ -87,9 +79,9 @@ func consume(spec consumerSpec) error {
 	go func() { upkeep <- ib.Run(ctx) }()
 	go func() {
 		<-router.Running()
+		process.Ready()
 
-		_, err := os.Stdout.WriteString(started + "\n")
-		closed <- errors.Join(err, process.UntilStopped(), router.Close())
+		closed <- errors.Join(process.UntilStopped(), router.Close())
 	}()
 
 	if err = router.Run(ctx); err == nil {
@@ -102,7 +94,7 @@ func consume(spec consumerSpec) error {
 }
 
 func (spec consumerSpec) newRouter(ib *inbox.Inbox) (*message.Router, error) {
-	subscriber, err := spec.Route.newSubscriber()
+	subscriber, err := spec.Route.preset().NewSubscriber(spec.Route.Topic) // as the consumer name, because a Kafka group spans topics
 	if err != nil {
 		return nil, err
 	}

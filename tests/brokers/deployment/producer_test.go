@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 	"time"
 
@@ -40,7 +39,7 @@ type event struct {
 // accountOf returns a message's ordering key.
 func accountOf(msg *message.Message) string { return msg.Metadata.Get("account") }
 
-// produce publishes events until it is stopped. It prints the number of each event that the broker has confirmed.
+// produce publishes events until it is stopped. It prints a line for each event that the broker has confirmed.
 func produce(spec producerSpec) (err error) {
 	db, err := sql.Open("postgres", spec.DSN)
 	if err != nil {
@@ -48,11 +47,13 @@ func produce(spec producerSpec) (err error) {
 	}
 	defer db.Close()
 
-	publisher, err := spec.Route.newPublisher()
+	publisher, err := spec.Route.preset().NewPublisher()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, publisher.Close()) }()
+
+	process.Ready()
 
 	stopped := make(chan error)
 	go func() { stopped <- process.UntilStopped() }()
@@ -88,7 +89,7 @@ func produce(spec producerSpec) (err error) {
 				<-ticker.C
 			}
 
-			fmt.Fprintln(os.Stdout, number)
+			fmt.Println("published")
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/released"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -52,8 +53,8 @@ var scenarios = []scenario{
 	{name: "scaling", instances: 1, run: func(tr *trial) {
 		tr.start()
 		tr.start()
-		tr.stop(tr.newest())
-		tr.stop(tr.oldest())
+		tr.stop(tr.instances.Live()[2]) // the newest
+		tr.stop(tr.instances.Oldest())
 	}},
 	{name: "replacement with overlap", instances: 1, run: (*trial).roll},
 }
@@ -96,7 +97,7 @@ func TestUpgradeAndRollback(t *testing.T) {
 
 	s := scenario{name: "upgrade and rollback", instances: 2, binary: release, run: func(tr *trial) {
 		for _, binary := range []string{"", release} {
-			tr.spec.Binary = binary
+			tr.instances.Program = binary
 			tr.roll()
 		}
 	}}
@@ -137,9 +138,7 @@ func (s scenario) try(t *testing.T, broker string, w wiring) {
 		"longest pause %4.1f s, %d errors, longest log %d lines",
 		s.name, broker, w, r.events, r.deliveries, r.mostDeliveries, r.outOfOrder, r.longestPause.Seconds(), r.errors, r.longestLog)
 
-	if r.effects != r.events {
-		t.Errorf("%d events have %d effects", r.events, r.effects)
-	}
+	process.RequireOnce(t, "effects", running.Numbered("%d", r.events), r.effects)
 
 	if r.delivered != r.events {
 		t.Errorf("the tap has seen %d of %d events", r.delivered, r.events)

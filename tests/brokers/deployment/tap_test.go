@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // tap is a proxy that counts the events which a broker sends. A count in the consumer would miss the deliveries that a preset
@@ -24,8 +24,7 @@ func startTap(t *testing.T, broker string) *tap {
 	t.Helper()
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, listener.Close()) })
+	running.CloseLater(t, listener, err)
 
 	tp := &tap{Listener: listener, deliveries: make(map[string]int)}
 

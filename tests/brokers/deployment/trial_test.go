@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
@@ -29,18 +29,7 @@ type trial struct {
 	wire *wire.Wire // between the instances and the tap
 	tap  *tap       // in front of the broker
 
-	producer  *process.Process
-	published atomic.Int64
-	counted   chan struct{} // closed when published is final
-
-	instances []*instance // including the instances that have ended
-	live      []*instance // the oldest first
-}
-
-// instance is a process of the consumer.
-type instance struct {
-	*process.Process
-	log []string
+	producer, instances process.Fleet
 }
 
 var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
@@ -60,74 +49,45 @@ func startTrial(t *testing.T, broker string, w wiring, binary string) *trial {
 
 	tp := startTap(t, server)
 	line, err := wire.New(tp.Addr().String())
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
+	running.CloseLater(t, line, err)
 
 	wired := direct
 	wired.URL = strings.Replace(direct.URL, server, line.Addr(), 1)
 
 	tr := &trial{
-		t: t, db: db, wire: line, tap: tp, counted: make(chan struct{}),
-		spec: consumerSpec{Binary: binary, Route: wired, Wiring: w, DSN: db.DSN, Inbox: db.Inbox(), Effects: db.Table("effects")},
+		t: t, db: db, wire: line, tap: tp,
+		spec:      consumerSpec{Route: wired, Wiring: w, DSN: db.DSN, Inbox: db.Inbox(), Effects: db.Table("effects")},
+		producer:  process.Fleet{Variable: producerVariable},
+		instances: process.Fleet{Variable: consumerVariable, Program: binary},
 	}
-	t.Cleanup(tr.showLogsOfFailure) // after the processes have ended
 
-	tr.launch() // first, because RabbitMQ needs the queue
-	tr.producer = process.Start(t, producerVariable, producerSpec{Route: direct, DSN: db.DSN, Effects: tr.spec.Effects})
-
-	go func() {
-		defer close(tr.counted)
-
-		for range tr.producer.Lines {
-			tr.published.Add(1)
-		}
-	}()
-
+	tr.instances.Start(t, tr.spec) // first, because RabbitMQ needs the queue
+	tr.producer.Start(t, producerSpec{Route: direct, DSN: db.DSN, Effects: tr.spec.Effects})
 	tr.awaitProgress()
 
 	return tr
 }
 
-// launch starts an instance, and waits until it has subscribed.
-func (tr *trial) launch() {
-	tr.t.Helper()
-
-	tr.spec.Instance = len(tr.instances)
-	in := &instance{Process: process.Start(tr.t, consumerVariable, tr.spec)}
-	tr.instances, tr.live = append(tr.instances, in), append(tr.live, in)
-
-	for {
-		switch line := require.Await(tr.t, "the start of an instance", in.Lines); line {
-		case started:
-			return
-		case "":
-			tr.t.Fatalf("an instance did not start: %s", in.AwaitEnd(tr.t))
-		default:
-			in.log = append(in.log, line)
-		}
-	}
-}
-
 // start adds an instance. Like the other steps of a scenario, it returns when the service has handled further events.
 func (tr *trial) start() {
 	tr.t.Helper()
-	tr.launch()
+
+	tr.spec.Instance = len(tr.instances.All)
+	tr.instances.Start(tr.t, tr.spec)
 	tr.awaitProgress()
 }
 
 // stop shuts an instance down.
-func (tr *trial) stop(in *instance) {
+func (tr *trial) stop(in *process.Instance) {
 	tr.t.Helper()
 	in.Stop(tr.t)
-	tr.remove(in)
 	tr.awaitProgress()
 }
 
 // kill ends an instance with SIGKILL.
-func (tr *trial) kill(in *instance) {
+func (tr *trial) kill(in *process.Instance) {
 	tr.t.Helper()
 	in.Kill(tr.t)
-	tr.remove(in)
 	tr.awaitProgress()
 }
 
@@ -135,70 +95,62 @@ func (tr *trial) kill(in *instance) {
 func (tr *trial) roll() {
 	tr.t.Helper()
 
-	for range len(tr.live) {
+	for range len(tr.instances.Live()) {
 		tr.start()
-		tr.stop(tr.oldest())
+		tr.stop(tr.instances.Oldest())
 	}
 }
 
-func (tr *trial) remove(in *instance) {
-	tr.live = slices.DeleteFunc(tr.live, func(other *instance) bool { return other == in })
-}
-
-func (tr *trial) oldest() *instance { return tr.live[0] }
-
-func (tr *trial) newest() *instance { return tr.live[len(tr.live)-1] }
-
 // active returns the instance that has handled the latest event.
-func (tr *trial) active() *instance {
+func (tr *trial) active() *process.Instance {
 	tr.t.Helper()
 
-	return tr.instances[tr.db.Int(tr.t, "SELECT instance FROM "+tr.spec.Effects+" ORDER BY position DESC LIMIT 1")]
+	return tr.instances.All[tr.db.Int(tr.t, "SELECT instance FROM "+tr.spec.Effects+" ORDER BY position DESC LIMIT 1")]
 }
+
+// published returns the number of events that the broker has confirmed.
+func (tr *trial) published() int { return tr.producer.Told.Count("published") }
 
 // awaitProgress waits until further events are published, and all events up to them have taken effect.
 func (tr *trial) awaitProgress() {
 	tr.t.Helper()
-	tr.awaitEffects(int(tr.published.Load()) + stepEvents)
+	tr.awaitEffects(tr.published() + stepEvents)
 }
 
 func (tr *trial) awaitEffects(events int) {
 	tr.t.Helper()
 
 	require.EventuallyWithin(tr.t, patience, fmt.Sprintf("the first %d events take effect", events), func() bool {
-		return int(tr.published.Load()) >= events &&
+		return tr.published() >= events &&
 			tr.db.Int(tr.t, "SELECT count(DISTINCT number) FROM "+tr.spec.Effects+" WHERE number < $1", events) == events
 	})
 }
 
 // result has the measurements of a trial.
 type result struct {
-	events, effects int
-	delivered       int           // events that the tap has seen
-	deliveries      int           // of all events
-	mostDeliveries  int           // of one event
-	outOfOrder      int           // effects that follow the effect of a later event of their account
-	longestPause    time.Duration // for which an event waited after its publication and its predecessor's effect
-	errors          int           // log lines of all instances at the levels warning and error
-	longestLog      int           // lines of one instance, at any level
+	events         int
+	effects        []string      // the number of each effect's event
+	delivered      int           // events that the tap has seen
+	deliveries     int           // of all events
+	mostDeliveries int           // of one event
+	outOfOrder     int           // effects that follow the effect of a later event of their account
+	longestPause   time.Duration // for which an event waited after its publication and its predecessor's effect
+	errors         int           // log lines of all instances at the levels warning and error
+	longestLog     int           // lines of one instance, at any level
 }
 
 // finish stops the producer and, when no event is missing, the instances.
 func (tr *trial) finish() result {
 	tr.t.Helper()
 
-	tr.producer.Stop(tr.t)
-	<-tr.counted
+	tr.producer.Oldest().Stop(tr.t)
 
-	r := result{events: int(tr.published.Load())}
+	r := result{events: tr.published()}
 	tr.awaitEffects(r.events)
-
-	for _, in := range slices.Backward(tr.live) {
-		in.Stop(tr.t)
-	}
+	tr.instances.Finish(tr.t, tr.db)
 
 	r.delivered, r.deliveries, r.mostDeliveries = tr.tap.count()
-	r.effects = tr.db.Int(tr.t, "SELECT count(*) FROM "+tr.spec.Effects)
+	r.effects = tr.db.Lines(tr.t, "SELECT number FROM "+tr.spec.Effects)
 	r.outOfOrder = tr.db.Int(tr.t, `SELECT count(*) FROM (
 		SELECT number < max(number) OVER (PARTITION BY account ORDER BY position) AS late
 		FROM `+tr.spec.Effects+`) effects WHERE late`)
@@ -206,8 +158,8 @@ func (tr *trial) finish() result {
 		SELECT handled - greatest(published, lag(handled) OVER (PARTITION BY account ORDER BY number)) AS pause
 		FROM `+tr.spec.Effects+`) effects`))
 
-	for _, in := range tr.instances {
-		log := in.wholeLog()
+	for _, in := range tr.instances.All {
+		log := slices.Collect(strings.Lines(in.Log(tr.t)))
 		r.longestLog = max(r.longestLog, len(log))
 
 		for _, line := range log {
@@ -218,26 +170,4 @@ func (tr *trial) finish() result {
 	}
 
 	return r
-}
-
-// wholeLog waits for the end of the instance.
-func (in *instance) wholeLog() []string {
-	for line := range in.Lines {
-		in.log = append(in.log, line)
-	}
-
-	return in.log
-}
-
-func (tr *trial) showLogsOfFailure() {
-	const most = 30 // lines of an instance
-
-	if !tr.t.Failed() {
-		return
-	}
-
-	for i, in := range tr.instances {
-		log := in.wholeLog()
-		tr.t.Logf("instance %d logged %d lines:\n%s", i, len(log), strings.Join(log[:min(len(log), most)], "\n"))
-	}
 }
