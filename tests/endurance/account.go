@@ -6,21 +6,22 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 )
 
 // tally is what has become of the events of a consumer.
 type tally struct {
 	consumer         string
-	events           int64 // that were published
+	effects          process.Verdict
 	poisoned         int64 // further events, which must become dead letters
-	handled, effects int64 // events with an effect; all effects
 	unfinished, dead int64 // stored messages
 	outputs, waiting int64 // that must be published; events whose outputs wait
 	published        copies
 }
 
 func (t tally) isRight() bool {
-	return t.handled == t.events && t.effects == t.events && t.unfinished == 0 && t.dead == t.poisoned &&
+	return t.effects.IsRight() && t.unfinished == 0 && t.dead == t.poisoned &&
 		t.published.outputs == t.outputs && t.published.unexplained == 0 && t.waiting == 0 &&
 		t.published.misrouted == 0 && t.published.reordered == 0
 }
@@ -37,13 +38,13 @@ func areRight(tallies []tally) bool {
 }
 
 func (t tally) String() string {
-	line := fmt.Sprintf("%-38s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
-		t.consumer, t.events, t.events-t.handled, t.effects-t.handled, t.unfinished, t.dead, t.poisoned)
+	line := fmt.Sprintf("%-38s%s, %d unfinished, %d dead letters for %d poison messages",
+		t.consumer, t.effects, t.unfinished, t.dead, t.poisoned)
 	if t.outputs == 0 {
 		return line
 	}
 
-	return fmt.Sprintf("%s\n%47d outputs, %d missing, %d waiting; %s", line, t.outputs, t.outputs-t.published.outputs, t.waiting, t.published)
+	return fmt.Sprintf("%s\n%-38s%d outputs, %d missing, %d waiting; %s", line, "", t.outputs, t.outputs-t.published.outputs, t.waiting, t.published)
 }
 
 // account waits until everything is handled, or nothing moves any more, and says what has become of the events.
@@ -107,31 +108,46 @@ func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 		}
 	}
 
+	judge := func(consumer string, events []string) (tally, error) {
+		effects, err := w.db.effects(ctx, consumer)
+
+		t := counts[consumer]
+		t.consumer = consumer
+		t.effects = process.Judge(events, effects)
+
+		return t, err
+	}
+
 	for _, s := range w.streams {
+		events, failing := s.published.All(), s.poisoned.All()
+
 		used := modes
 		if w.neighbour != nil && w.neighbour.spec.Broker == s.Name() {
 			used = slices.Concat(modes, w.neighbour.spec.modes())
 		}
 
 		for _, mode := range used {
-			consumer := consumerOf(s.Name(), mode)
-			t := counts[consumer]
-			t.consumer, t.events, t.poisoned = consumer, s.published.Load(), s.poisoned.Load()
+			t, err := judge(consumerOf(s.Name(), mode), events)
+			if err != nil {
+				return nil, err
+			}
 
-			if mode == middlewareAlone {
-				t.poisoned = 0
+			if mode != middlewareAlone {
+				t.poisoned = int64(len(failing))
 			}
 
 			if w.journal != nil {
-				t.outputs, t.published = t.events*outputsPerEvent[mode], w.journal.copies[consumer]
+				t.outputs, t.published = int64(len(events))*outputsPerEvent[mode], w.journal.copies[t.consumer]
 			}
 
 			tallies = append(tallies, t)
 
 			if w.chaos && mode != middlewareAlone {
-				compensations := counts[compensatorOf(consumer)]
-				compensations.consumer = compensatorOf(consumer)
-				compensations.events = t.poisoned
+				compensations, err := judge(compensatorOf(t.consumer), failing)
+				if err != nil {
+					return nil, err
+				}
+
 				tallies = append(tallies, compensations)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // Metadata keys of messages that make the handler misbehave.
@@ -31,29 +34,21 @@ const rejectEvery = 20
 // kills is enough to make a stored message a suspect, and to kill the process once more while the message runs alone.
 const kills = 3
 
-func (s *stream) sendPoison() error {
-	s.poisoned.Add(1)
+func (s *stream) sendPoison() error { return s.send(newMarked(&s.poisoned, poisonKey, "true")) }
 
-	return s.sendMarked(poisonKey, "true")
-}
+func (s *stream) sendKiller(dir string) error { return s.send(newMarked(&s.published, killerKey, dir)) }
 
-func (s *stream) sendKiller(dir string) error {
-	s.published.Add(1)
-
-	return s.sendMarked(killerKey, dir)
-}
-
-func newMarked(key, value string) *message.Message {
+// newMarked returns an event, and adds its id to sent.
+func newMarked(sent *running.List[string], key, value string) *message.Message {
 	msg := message.NewMessage(uuid.Must(uuid.NewV7()).String(), nil)
 	msg.Metadata.Set(key, value)
+	sent.Add(msg.UUID)
 
 	return msg
 }
 
-// sendMarked publishes one message, and waits for a broker that is still recovering from the previous fault.
-func (s *stream) sendMarked(key, value string) (err error) {
-	msg := newMarked(key, value)
-
+// send publishes one message, and waits for a broker that is still recovering from the previous fault.
+func (s *stream) send(msg *message.Message) (err error) {
 	for began := time.Now(); time.Since(began) < startTimeout; time.Sleep(time.Second) {
 		var publisher message.Publisher
 
@@ -104,8 +99,19 @@ func crashAndRestart() error {
 	return syscall.Exec(self, os.Args, append(os.Environ(), restartedVariable+"=1"))
 }
 
-// supervise runs the service. A restart after a crash may coincide with another fault, and is then repeated.
-func (spec serviceSpec) supervise(ctx context.Context) error {
+// supervise runs the service until it is stopped. A restart after a crash may coincide with another fault, and is then repeated.
+func (spec serviceSpec) supervise() error {
+	signal.Ignore(os.Interrupt) // a terminal's Ctrl-C is for the parent
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+
+	go func() {
+		_ = process.UntilStopped()
+
+		cancel()
+	}()
+
 	err := spec.run(ctx)
 	if err != nil && os.Getenv(restartedVariable) != "" && pause(ctx, time.Second) {
 		fmt.Fprintln(os.Stderr, "restarting:", err)

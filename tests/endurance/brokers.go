@@ -119,9 +119,7 @@ func (s *stream) publish(ctx context.Context, rate int) error {
 		}
 
 		if began.Before(s.rejectsUntil) && rand.IntN(rejectEvery) == 0 {
-			again = append(again, newMarked(poisonKey, rejected))
-
-			s.poisoned.Add(1)
+			again = append(again, newMarked(&s.poisoned, poisonKey, rejected))
 		}
 
 		for {
@@ -142,6 +140,8 @@ func (s *stream) publish(ctx context.Context, rate int) error {
 			}
 		}
 
-		s.published.Add(int64(len(batch)))
+		for _, msg := range batch {
+			s.published.Add(msg.UUID)
+		}
 	}
 }

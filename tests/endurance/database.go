@@ -100,24 +100,29 @@ func openDatabase(ctx context.Context, e engine, dsn string) (*database, error) 
 	return db, err
 }
 
-// count returns what has become of the events of each consumer.
-func (db *database) count(ctx context.Context) (map[string]tally, error) {
-	rows, err := db.QueryContext(ctx, "SELECT consumer, count(*), count(DISTINCT event) FROM effects GROUP BY consumer")
+// effects returns the event of each effect of a consumer.
+func (db *database) effects(ctx context.Context, consumer string) (events []string, err error) {
+	rows, err := db.QueryContext(ctx, "SELECT event FROM effects WHERE consumer = '"+consumer+"'")
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 
-	found := make(map[string]tally)
-
 	for rows.Next() {
-		var t tally
-		if err := rows.Scan(&t.consumer, &t.effects, &t.handled); err != nil {
+		var event string
+		if err := rows.Scan(&event); err != nil {
 			return nil, err
 		}
 
-		found[t.consumer] = t
+		events = append(events, event)
 	}
+
+	return events, rows.Err()
+}
+
+// count returns what the inboxes' tables have of each consumer.
+func (db *database) count(ctx context.Context) (map[string]tally, error) {
+	found := make(map[string]tally)
 
 	for _, ib := range db.inboxes {
 		stats, err := ib.Stats(ctx)
@@ -132,7 +137,7 @@ func (db *database) count(ctx context.Context) (map[string]tally, error) {
 		}
 	}
 
-	return found, errors.Join(rows.Err(), db.countWaiting(ctx, found))
+	return found, db.countWaiting(ctx, found)
 }
 
 // countWaiting adds the events whose outputs wait. These include published outputs that have not been deleted.

@@ -38,11 +38,13 @@ func (s *serviceProcess) describe() string {
 
 // dumpGoroutines ends the process with the signal at which Go writes all stacks to the log.
 func (s *serviceProcess) dumpGoroutines() {
-	limit := time.AfterFunc(10*time.Second, func() { _ = s.cmd.Process.Kill() })
+	p := s.Process
+	s.Process = nil
+
+	limit := time.AfterFunc(10*time.Second, func() { p.End(syscall.SIGKILL) })
 	defer limit.Stop()
 
-	_ = s.cmd.Process.Signal(syscall.SIGQUIT)
-	_ = s.cmd.Wait()
+	p.End(syscall.SIGQUIT)
 }
 
 // describeWaits counts PostgreSQL's connections by the event for which they wait.

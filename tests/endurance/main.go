@@ -25,12 +25,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
@@ -46,10 +48,11 @@ type settings struct {
 }
 
 func main() {
-	var (
-		set     settings
-		service serviceSpec
-	)
+	// The kit's package testdb has delayed the registration of consumers, for tests that count statements.
+	timing.Set(nil, func(d *timing.Durations) { *d = timing.Default() })
+	process.Main(serviceVariable, serviceSpec.supervise)
+
+	var set settings
 
 	flag.DurationVar(&set.duration, "duration", time.Hour, "for how long to publish events")
 	flag.IntVar(&set.rate, "rate", 400, "events a second")
@@ -58,24 +61,12 @@ func main() {
 	flag.BoolVar(&set.chaos, "chaos", false, "make services and servers fail")
 	flag.Uint64Var(&set.seed, "seed", uint64(time.Now().UnixNano()), "of the order in which things fail")
 	flag.StringVar(&set.out, "out", "", "`file` that gets the measurements, without -chaos")
-	flag.StringVar(&service.Broker, "service", "", "internal: be a service behind this broker")
-	flag.StringVar(&service.BrokerAddr, "broker-addr", "", "internal")
-	flag.StringVar(&service.DSN, "dsn", "", "internal")
-	flag.StringVar(&service.Journal, "journal", "", "internal")
-	flag.BoolVar(&service.IsNeighbour, "neighbour", false, "internal")
-	flag.Int64Var(&service.AcksUntil, "acks-until", 0, "internal")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	run := set.run
-	if service.Broker != "" {
-		service.Database = set.database
-		run = service.supervise
-	}
-
-	if err := run(ctx); err != nil {
+	if err := set.run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "endurance:", err)
 		os.Exit(1)
 	}
@@ -120,8 +111,8 @@ type stream struct {
 	node
 
 	service   *serviceProcess
-	published atomic.Int64
-	poisoned  atomic.Int64 // further events, which always fail
+	published running.List[string] // the ids of events
+	poisoned  running.List[string] // further events, which always fail
 
 	rejectsUntil time.Time // zero without -chaos
 }
@@ -256,8 +247,8 @@ func (w *world) start(ctx context.Context) (err error) {
 			processes = append(processes, &serviceProcess{log: filepath.Join(w.dir, name+"-other-service.log"), spec: s.service.spec})
 		}
 
-		for _, process := range processes {
-			if err := w.startProcess(process); err != nil {
+		for _, p := range processes {
+			if err := w.startProcess(p); err != nil {
 				return err
 			}
 		}

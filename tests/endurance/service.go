@@ -3,13 +3,11 @@ package main
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -19,7 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 )
 
 // The modes of the inbox. Each has a consumer behind each broker, and tables of its own.
@@ -56,6 +54,9 @@ func openInbox(db *sql.DB, e engine, mode string, opts ...inbox.Option) (*inbox.
 
 // consumerOf returns the name of the consumer of a mode behind a broker.
 func consumerOf(broker, mode string) string { return broker + " " + mode }
+
+// serviceVariable has the serviceSpec in the environment of a service.
+const serviceVariable = "ENDURANCE_SERVICE"
 
 // serviceSpec tells a process which service it is. Its handlers publish only if it has a journal.
 type serviceSpec struct {
@@ -171,7 +172,7 @@ func (spec serviceSpec) run(ctx context.Context) error {
 		for <-router.Running(); pause(ctx, time.Second/10); {
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)
-			fmt.Println(m.Sys-m.HeapReleased, runtime.NumGoroutine()) // for watch
+			fmt.Println(m.Sys-m.HeapReleased, runtime.NumGoroutine()) // for serviceProcess.start
 		}
 	}()
 
@@ -219,9 +220,10 @@ func (h handler) handleAndReturn(msg *message.Message) ([]*message.Message, erro
 
 // serviceProcess is a process that can be killed, frozen and started again.
 type serviceProcess struct {
+	*process.Process // nil while the service is down
+
 	spec serviceSpec
 	log  string // file
-	cmd  *exec.Cmd
 
 	memory, goroutines atomic.Int64 // the last that it told
 	reportedAt         atomic.Int64 // the Unix time of that report
@@ -229,77 +231,65 @@ type serviceProcess struct {
 
 // start returns when the service is running, and so has subscribed to its topic.
 func (s *serviceProcess) start() error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-
 	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 
-	s.cmd = exec.Command(self, "-service", s.spec.Broker, "-broker-addr", s.spec.BrokerAddr, "-database", s.spec.Database, "-dsn", s.spec.DSN,
-		"-journal", s.spec.Journal, fmt.Sprint("-neighbour=", s.spec.IsNeighbour), fmt.Sprint("-acks-until=", s.spec.AcksUntil))
-	s.cmd.Stderr = log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // which keeps the Ctrl-C of a terminal away
+	runs := make(chan struct{})
+	noteRunning := sync.OnceFunc(func() { close(runs) })
 
-	stdout, err := s.cmd.StdoutPipe()
-	if err != nil {
-		return err
-	}
+	watch := func(line string) {
+		var memory, goroutines int64
 
-	if err := servers.StartTied(s.cmd, syscall.SIGKILL); err != nil {
-		return err
-	}
-
-	if err := s.watch(stdout); err != nil {
-		return errors.Join(errors.New("the service has ended before it ran"), err, s.cmd.Wait())
-	}
-
-	go func() {
-		for s.watch(stdout) == nil { // until the process ends
+		if _, err := fmt.Sscan(line, &memory, &goroutines); err == nil {
+			s.memory.Store(memory)
+			s.goroutines.Store(goroutines)
+			s.reportedAt.Store(time.Now().Unix())
+			noteRunning()
 		}
-	}()
-
-	return nil
-}
-
-// watch reads what the service tells of itself.
-func (s *serviceProcess) watch(stdout io.Reader) error {
-	var memory, goroutines int64
-
-	_, err := fmt.Fscanln(stdout, &memory, &goroutines)
-	if err == nil {
-		s.memory.Store(memory)
-		s.goroutines.Store(goroutines)
-		s.reportedAt.Store(time.Now().Unix())
 	}
 
-	return err
+	if s.Process, err = (process.Command{Variable: serviceVariable, Spec: s.spec, OnLine: watch, Stderr: log}).Launch(); err != nil {
+		return err
+	}
+
+	select {
+	case <-runs:
+		return nil
+	case <-s.Ended():
+		return fmt.Errorf("the service has ended before it ran: %s", s.Wait())
+	}
 }
 
 func (s *serviceProcess) kill() error {
-	if s.cmd == nil || s.cmd.Process == nil || s.cmd.ProcessState != nil {
+	if s.Process == nil {
 		return nil
 	}
 
-	_ = s.cmd.Process.Kill()
-	_ = s.cmd.Wait()
-
-	if s.cmd.ProcessState.Exited() {
-		return errors.New("the service had ended by itself")
-	}
-
-	return nil
+	return s.noteEnd(s.End(syscall.SIGKILL), process.Killed)
 }
 
 // stop ends the service as a deployment does.
 func (s *serviceProcess) stop() error {
-	return errors.Join(s.cmd.Process.Signal(syscall.SIGTERM), s.cmd.Wait())
+	if err := s.CloseInput(); err != nil {
+		return err
+	}
+
+	return s.noteEnd(s.Wait(), process.Succeeded)
 }
 
-func (s *serviceProcess) freeze() error { return s.cmd.Process.Signal(syscall.SIGSTOP) }
+func (s *serviceProcess) noteEnd(end, want string) error {
+	s.Process = nil
 
-func (s *serviceProcess) wake() error { return s.cmd.Process.Signal(syscall.SIGCONT) }
+	if end != want {
+		return fmt.Errorf("the service has ended with %q, want %q", end, want)
+	}
+
+	return nil
+}
+
+func (s *serviceProcess) freeze() error { return s.Signal(syscall.SIGSTOP) }
+
+func (s *serviceProcess) wake() error { return s.Signal(syscall.SIGCONT) }

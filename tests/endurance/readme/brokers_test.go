@@ -2,7 +2,6 @@ package readme
 
 import (
 	"cmp"
-	"net"
 	"testing"
 	"time"
 
@@ -16,10 +15,10 @@ import (
 	"github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/amqp"
-	"github.com/watermill-inbox/inbox/brokers/kafka"
-	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 var brokers = []string{"rabbitmq", "kafka", "nats"}
@@ -49,20 +48,28 @@ func (c client) keyed() client {
 	return c
 }
 
-// patientNATS lets a preset connect on a busy machine, where the client's 2 s can pass before the process runs again.
-var patientNATS = nats.WithClientConfig(func(o *natsgo.Options) { o.Timeout = require.Patience })
-
 // ackWait is the ack deadline of Watermill's NATS subscriber. The long outages outlast it.
 const ackWait = 10 * time.Second
 
+// preset returns the preset without a prefetch and an ordering key.
+func (c client) preset() clients.Preset {
+	p := clients.Preset{Broker: c.Broker, URL: c.URL}
+	if c.Broker == "kafka" { // see dialOnlyURL
+		p.Dialer = wire.Dialer(c.URL)
+	}
+
+	return p
+}
+
 func (c client) newPublisher() (message.Publisher, error) {
 	switch {
-	case c.Broker == "rabbitmq" && c.IsPreset:
-		return amqp.NewDurablePublisher(c.URL)
+	case c.IsPreset:
+		p := c.preset()
+		p.Key = accountOf
+
+		return p.NewPublisher()
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewPublisher(c.rabbitMQConfig(), watermill.NopLogger{})
-	case c.Broker == "kafka" && c.IsPreset:
-		return kafka.NewDurablePublisher(c.URL, kafka.WithClientConfig(c.dialOnlyURL), kafka.WithOrderingKey(accountOf))
 	case c.Broker == "kafka":
 		config := wmkafka.DefaultSaramaSyncPublisherConfig()
 		c.dialOnlyURL(config)
@@ -74,8 +81,6 @@ func (c client) newPublisher() (message.Publisher, error) {
 		return wmkafka.NewPublisher(wmkafka.PublisherConfig{
 			Brokers: []string{c.URL}, Marshaler: byAccount, OverwriteSaramaConfig: config,
 		}, nil)
-	case c.IsPreset:
-		return nats.NewDurablePublisher(c.URL, patientNATS)
 	default:
 		return wmnats.NewPublisher(wmnats.PublisherConfig{URL: c.URL, NatsOptions: watermillnats.Patiently}, nil)
 	}
@@ -83,14 +88,17 @@ func (c client) newPublisher() (message.Publisher, error) {
 
 func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 	switch {
-	case c.Broker == "rabbitmq" && c.IsPreset && c.isKeyed:
-		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithOrderingKey(accountOf))
-	case c.Broker == "rabbitmq" && c.IsPreset:
-		return amqp.NewDurableSubscriber(c.URL, topic, amqp.WithPrefetch(16))
+	case c.IsPreset:
+		p := c.preset()
+		if c.isKeyed && c.Broker != "kafka" { // where the publisher's key selects a partition
+			p.Key = accountOf
+		} else {
+			p.Prefetch = 16
+		}
+
+		return p.NewSubscriber(topic)
 	case c.Broker == "rabbitmq":
 		return wmamqp.NewSubscriber(c.rabbitMQConfig(), watermill.NopLogger{})
-	case c.Broker == "kafka" && c.IsPreset:
-		return kafka.NewDurableSubscriber(c.URL, topic, kafka.WithClientConfig(c.dialOnlyURL), kafka.WithPrefetch(16))
 	case c.Broker == "kafka":
 		config := wmkafka.DefaultSaramaSubscriberConfig()
 		config.Consumer.Offsets.Initial = sarama.OffsetOldest
@@ -99,10 +107,6 @@ func (c client) newSubscriber(topic string) (message.Subscriber, error) {
 		return wmkafka.NewSubscriber(wmkafka.SubscriberConfig{
 			Brokers: []string{c.URL}, ConsumerGroup: topic, OverwriteSaramaConfig: config,
 		}, nil)
-	case c.IsPreset && c.isKeyed:
-		return nats.NewDurableSubscriber(c.URL, topic, patientNATS, nats.WithOrderingKey(accountOf))
-	case c.IsPreset:
-		return nats.NewDurableSubscriber(c.URL, topic, patientNATS, nats.WithPrefetch(16))
 	default:
 		return watermillnats.NewSubscriber(wmnats.SubscriberConfig{
 			URL: c.URL, QueueGroupPrefix: topic, AckWaitTimeout: cmp.Or(c.AckWait, ackWait),
@@ -119,15 +123,9 @@ func (c client) provision(t *testing.T, topic string) {
 		return
 	}
 
-	conn, err := natsgo.Connect(c.URL, watermillnats.Patiently...)
-	require.OK(t, err)
+	_, js := clients.NATS(t, c.URL)
 
-	defer conn.Close()
-
-	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
-	require.OK(t, err)
-
-	_, err = js.AddStream(&natsgo.StreamConfig{Name: topic})
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: topic})
 	require.OK(t, err)
 
 	_, err = js.AddConsumer(topic, &natsgo.ConsumerConfig{
@@ -158,7 +156,5 @@ func (c client) rabbitMQConfig() wmamqp.Config {
 // dialOnlyURL keeps a Kafka client on its wire. Otherwise it would connect to the address that the broker advertises.
 func (c client) dialOnlyURL(config *sarama.Config) {
 	config.Net.Proxy.Enable = true
-	config.Net.Proxy.Dialer = c
+	config.Net.Proxy.Dialer = wire.Dialer(c.URL)
 }
-
-func (c client) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, c.URL) }

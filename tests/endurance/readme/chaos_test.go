@@ -23,7 +23,7 @@ type fault struct {
 
 var faults = []fault{
 	{"rolling deployment", func(f *fleet, _ func()) {
-		for range len(f.live) {
+		for range len(f.Live()) {
 			f.start()
 			f.stop()
 		}
@@ -49,7 +49,7 @@ var faults = []fault{
 		require.OK(f.t, os.Remove(f.spec.Refusal))
 	}},
 	{"SIGKILL", func(f *fleet, _ func()) {
-		f.kill()
+		f.Oldest().Kill(f.t)
 		f.start()
 	}},
 }
@@ -196,7 +196,7 @@ func injectFaults(f *fleet, p *producer) {
 		awaitWork(f) // each fault meets a service that is working
 
 		next := round[n%len(round)]
-		f.t.Logf("%s %s, after %d events", time.Now().Format(time.TimeOnly), next.name, len(p.published()))
+		f.t.Logf("%s %s, after %d events", time.Now().Format(time.TimeOnly), next.name, len(p.ids.All()))
 		next.run(f, last)
 	}
 }
@@ -206,8 +206,7 @@ type producer struct {
 	stop    func()
 	entries int // how many the ledger has been sent; read it after stop
 
-	mu  sync.Mutex
-	ids []string
+	ids running.List[string]
 }
 
 const (
@@ -278,22 +277,12 @@ func (p *producer) publish(f *fleet, topic, id string, twice bool) {
 		f.t.Errorf("publishing %s: %v", id, err)
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	p.ids = append(p.ids, id)
-}
-
-func (p *producer) published() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	return slices.Clone(p.ids)
+	p.ids.Add(id)
 }
 
 // finish stops the producer, and returns the ids of its events.
 func (p *producer) finish() []string {
 	p.stop()
 
-	return p.published()
+	return p.ids.All()
 }

@@ -16,19 +16,14 @@ func deployCleanly(f *fleet) {
 	f.spec.HoldsEntries = true
 	f.spec.Durations = withoutStalls
 	f.start()
-
-	for n := range entries {
-		require.OK(f.t, f.publish("entries", entryID(n)))
-	}
+	f.mustPublish("entries", entryIDs(entries)...)
 
 	inFlight := 1
 	if f.spec.Client.IsPreset {
 		inFlight = accounts
 	}
 
-	for range inFlight {
-		require.AwaitWithin(f.t, patience, "a call of the ledger", f.live[0].Lines)
-	}
+	f.awaitLines("holding", inFlight)
 
 	f.spec.Call = 0
 	f.spec.HoldsEntries = false
@@ -43,7 +38,6 @@ func deployCleanly(f *fleet) {
 	}
 
 	f.awaitOutputs(entries)
-	f.stop()
 	f.judgeOutputs(entries)
 	f.requireNoCopies(entries)
 }
@@ -59,14 +53,10 @@ func restart(f *fleet) {
 	f.spec.Call = 0
 	f.spec.HoldsEntries = true
 	f.start()
-	require.OK(f.t, f.publish("entries", entryID(0)))
-	require.AwaitWithin(f.t, patience, "a call of the ledger", f.live[0].Lines)
+	f.mustPublish("entries", entryID(0))
+	f.awaitLines("holding", 1)
 
-	publishBacklog := sync.OnceFunc(func() {
-		for n := 1; n < entries; n++ {
-			require.OK(f.t, f.publish("entries", entryID(n)))
-		}
-	})
+	publishBacklog := sync.OnceFunc(func() { f.mustPublish("entries", entryIDs(entries)[1:]...) })
 
 	// On RabbitMQ, the entry returns to its queue during the shutdown. With NoRequeueOnNack it cannot, and a backlog would be
 	// at risk without the inbox too: watermill-amqp may still deliver the next entry, cancelled, and Retry refuses that entry.

@@ -1,7 +1,6 @@
 package readme
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -27,12 +26,11 @@ const patience = 3 * time.Minute
 
 // fleet is the instances of one service, with their own topics and schema. It belongs to its test's goroutine.
 type fleet struct {
+	process.Fleet
+
 	t    *testing.T
 	db   *testdb.DB
 	spec instanceSpec
-	live []*process.Process // the oldest first
-
-	hasQueues bool // an instance has subscribed
 
 	toDatabase, toBroker *wire.Wire // only the instances use them
 
@@ -48,6 +46,11 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 
 	f := &fleet{t: t, db: testdb.OpenWithEffects(t, testdb.PQ)}
 	f.db.New(t) // migrates, so that an instance can start during an outage
+	f.Variable = instanceVariable
+
+	if broker == "rabbitmq" && !isPreset { // Watermill's client has data races when it reconnects
+		f.KnownRace = "watermill-amqp"
+	}
 
 	wired, toDatabase := f.db.ThroughWire(t)
 	f.toDatabase = toDatabase
@@ -58,8 +61,7 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 	var err error
 
 	f.toBroker, err = wire.New(server)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, f.toBroker.Close()) })
+	running.CloseLater(t, f.toBroker, err)
 
 	f.spec = instanceSpec{
 		Client:       client{Broker: broker, URL: strings.Replace(direct.URL, server, f.toBroker.Addr(), 1), IsPreset: isPreset},
@@ -69,16 +71,13 @@ func newFleet(t *testing.T, broker string, isPreset bool) *fleet {
 		InsertEffect: f.db.InsertEffect(),
 		Refusal:      filepath.Join(t.TempDir(), "refusal"),
 		Hang:         filepath.Join(t.TempDir(), "hang"),
-		Log:          filepath.Join(t.TempDir(), "log"),
 	}
 	f.spec.Client.provision(t, f.spec.Prefix+"orders")
 	f.spec.Client.provision(t, f.spec.Prefix+"reports")
 	f.spec.Client.provision(t, f.spec.Prefix+"entries")
-	t.Cleanup(f.showLogOfFailure)
 
 	f.producer, err = direct.newPublisher()
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, f.producer.Close()) })
+	running.CloseLater(t, f.producer, err)
 
 	f.receipts = collect(t, direct, f.spec.Prefix+"receipts")
 	f.reported = collect(t, direct, f.spec.Prefix+"reported")
@@ -117,8 +116,7 @@ func collect(t *testing.T, c client, topic string) (arrived func() []*message.Me
 	defer c.awaitTurnToCreateQueues()()
 
 	subscriber, err := c.newSubscriber(topic)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+	running.CloseLater(t, subscriber, err)
 
 	return running.Collect(t, subscriber, topic)
 }
@@ -127,31 +125,25 @@ func collect(t *testing.T, c client, topic string) (arrived func() []*message.Me
 func (f *fleet) start() {
 	f.t.Helper()
 
-	if !f.hasQueues {
+	if len(f.All) == 0 {
 		defer f.spec.Client.awaitTurnToCreateQueues()()
 	}
 
 	// Router.Close makes watermill-amqp nack the message in flight, which would be a dead letter without the inbox too.
 	f.spec.ClosesRouter = !f.spec.ClosesRouter && f.spec.Client.RabbitMQ.DeadLetters == ""
-	p := process.Start(f.t, instanceVariable, f.spec)
-	require.Equal(f.t, "an instance's first line", require.AwaitWithin(f.t, patience, "an instance", p.Lines), "started")
-
-	f.live = append(f.live, p)
-	f.hasQueues = true
+	f.Start(f.t, f.spec)
 }
 
 // stop shuts the oldest instance down.
 func (f *fleet) stop() {
 	f.t.Helper()
-	f.live[0].Stop(f.t)
-	f.live = f.live[1:]
+	f.Oldest().Stop(f.t)
 }
 
-// kill ends the oldest instance with SIGKILL.
-func (f *fleet) kill() {
+// awaitLines waits until the oldest instance has printed a line n times.
+func (f *fleet) awaitLines(line string, n int) {
 	f.t.Helper()
-	f.live[0].Kill(f.t)
-	f.live = f.live[1:]
+	f.Await(f.t, "an instance is "+line, func() bool { return f.Oldest().Told.Count(line) >= n })
 }
 
 // publish returns when the broker has confirmed an event. It is safe for concurrent use.
@@ -165,20 +157,38 @@ func (f *fleet) publish(topic, id string) (err error) {
 	return err
 }
 
-// byEvent groups messages by their payload, which is an event's id, and then by their UUIDs.
-func byEvent(messages []*message.Message) map[string]map[string]*message.Message {
-	events := make(map[string]map[string]*message.Message)
+// mustPublish is publish for the test's goroutine.
+func (f *fleet) mustPublish(topic string, ids ...string) {
+	f.t.Helper()
 
+	for _, id := range ids {
+		require.OK(f.t, f.publish(topic, id))
+	}
+}
+
+// byEvent returns a message for each payload, which is an event's id.
+func byEvent(messages []*message.Message) map[string]*message.Message {
+	events := make(map[string]*message.Message)
 	for _, msg := range messages {
-		id := string(msg.Payload)
-		if events[id] == nil {
-			events[id] = make(map[string]*message.Message)
-		}
-
-		events[id][msg.UUID] = msg
+		events[string(msg.Payload)] = msg
 	}
 
 	return events
+}
+
+// eventsOf returns the event of each message. It ignores a copy with the same UUID, as a receiver's inbox does.
+func eventsOf(messages []*message.Message) (ids []string) {
+	seen := make(map[[2]string]bool)
+
+	for _, msg := range messages {
+		id := string(msg.Payload)
+		if key := [2]string{id, msg.UUID}; !seen[key] {
+			seen[key] = true
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
 }
 
 // awaitOutcomes waits until each event has a receipt or is poisoned.
@@ -198,55 +208,45 @@ func (f *fleet) awaitOutcomes(ids []string) {
 	}
 }
 
-// outcome is what has become of an event.
-type outcome struct {
-	effects, receipts int
-	isPoisoned        bool
-}
-
 // account waits for the events, stops the fleet, and checks each event's outcome.
 func (f *fleet) account(ids []string) {
 	f.t.Helper()
 	f.awaitOutcomes(ids)
+	f.Finish(f.t, f.db)
 
-	for len(f.live) > 0 {
-		f.stop()
-	}
+	var succeeding []string
 
-	effects, receipts, poisoned := f.db.Effects(f.t), byEvent(append(f.receipts(), f.reported()...)), byEvent(f.poisoned())
-	wrong := 0
+	poisoned := byEvent(f.poisoned())
 
 	for _, id := range ids {
-		want := outcome{effects: 1, receipts: 1}
-		if alwaysFails(id) && !f.spec.IsOrdinary {
-			want = outcome{isPoisoned: true}
-		}
-
-		got := outcome{effects: effects[id], receipts: len(receipts[id]), isPoisoned: poisoned[id] != nil}
-		if got == want {
-			continue
-		}
-
-		if wrong++; wrong <= 5 {
-			f.t.Errorf("event %s has %+v, want %+v; %s", id, got, want, reasonOf(poisoned[id][id]))
+		if !alwaysFails(id) || f.spec.IsOrdinary {
+			succeeding = append(succeeding, id)
+		} else if poisoned[id] == nil {
+			f.t.Errorf("event %s always fails, and is not poisoned", id)
 		}
 	}
 
-	f.t.Logf("%d events, %d poisoned, %d with a wrong outcome", len(ids), len(poisoned), wrong)
+	f.requireUnpoisoned(succeeding)
+	process.RequireOnce(f.t, "effects", succeeding, f.effects("NOT LIKE 'entry-%'"))
+	process.RequireOnce(f.t, "receipts", succeeding, eventsOf(append(f.receipts(), f.reported()...)))
+	f.t.Logf("%d events, %d poisoned", len(ids), len(poisoned))
 }
 
-func reasonOf(poisoned *message.Message) string {
-	if poisoned == nil {
-		return "not poisoned"
-	}
+// effects returns the event of each effect, if the event's id meets a condition.
+func (f *fleet) effects(condition string) []string {
+	f.t.Helper()
 
-	return poisoned.Metadata.Get(middleware.ReasonForPoisonedKey)
+	return f.db.Lines(f.t, "SELECT event FROM "+f.db.Table("effects")+" WHERE event "+condition)
 }
 
-func (f *fleet) showLogOfFailure() {
-	const most = 3000 // bytes
+func (f *fleet) requireUnpoisoned(ids []string) {
+	f.t.Helper()
 
-	if log, err := os.ReadFile(f.spec.Log); err == nil && f.t.Failed() {
-		f.t.Logf("the end of the instances' log:\n%s", log[max(0, len(log)-most):])
+	poisoned := byEvent(f.poisoned())
+
+	for _, id := range ids {
+		if msg := poisoned[id]; msg != nil {
+			f.t.Fatalf("event %s is poisoned: %s", id, msg.Metadata.Get(middleware.ReasonForPoisonedKey))
+		}
 	}
 }

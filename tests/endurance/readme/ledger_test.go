@@ -14,12 +14,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // accounts is the number of ordering keys. Entries go to the accounts in turn.
 const accounts = 3
 
 func entryID(n int) string { return fmt.Sprintf("%s-%d", entry, n) }
+
+func entryIDs(n int) []string { return running.Numbered(entry+"-%d", n) }
 
 // accountOf returns the ordering key of an entry or its output. Other messages have no key.
 func accountOf(msg *message.Message) string {

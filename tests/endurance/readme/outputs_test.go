@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -37,31 +38,26 @@ func (f *fleet) flushOutputs(n int) {
 
 	for i := range accounts {
 		last := entryID(n + i)
-		require.OK(f.t, f.publish("booked", last))
-		require.OK(f.t, f.publish("balances", last))
+		f.mustPublish("booked", last)
+		f.mustPublish("balances", last)
 		require.EventuallyWithin(f.t, patience, "an account's last messages arrive", func() bool {
 			return byEvent(f.booked())[last] != nil && byEvent(f.balances())[last] != nil
 		})
 	}
 }
 
-// judgeOutputs checks the outcomes of n entries and the order of their outputs. The fleet must have stopped.
+// judgeOutputs stops the fleet, and checks the outcomes of n entries and the order of their outputs.
 func (f *fleet) judgeOutputs(n int) {
 	f.t.Helper()
+	f.Finish(f.t, f.db)
 	f.flushOutputs(n)
 
-	effects, poisoned := f.db.Effects(f.t), byEvent(f.poisoned())
+	f.requireUnpoisoned(entryIDs(n))
+	process.RequireOnce(f.t, "effects", entryIDs(n), f.effects("LIKE 'entry-%'"))
 
 	for _, way := range ways {
 		outputs := f.outputs(way)
-		arrived := byEvent(outputs)
-
-		for _, id := range entriesWith(way, n) {
-			got := outcome{effects: effects[id], receipts: len(arrived[id]), isPoisoned: poisoned[id] != nil}
-			if want := (outcome{effects: 1, receipts: 1}); got != want {
-				f.t.Fatalf("%s: %s has %+v, want %+v; %s", way, id, got, want, reasonOf(poisoned[id][id]))
-			}
-		}
+		process.RequireOnce(f.t, "outputs "+way, entriesWith(way, n), eventsOf(outputs))
 
 		// Only the presets promise to deliver a key's entries in order across instances.
 		isOrdered := f.spec.Client.IsPreset && !f.spec.Ledger.IsUnkeyed

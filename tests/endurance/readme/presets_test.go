@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -17,11 +16,6 @@ func TestAPresetKeepsCancelledMessagesFromAPlainPoisonQueue(t *testing.T) {
 	}
 
 	ids := running.Numbered(healthy+"-%d", 4)
-	awaitCalls := func(f *fleet) {
-		for range ids {
-			require.AwaitWithin(f.t, patience, "a call of the handler", f.live[0].Lines)
-		}
-	}
 
 	// Each case ends with a shutdown, which is the only cause for which the NATS preset cancels a message.
 	causes := map[string]func(f *fleet){
@@ -29,7 +23,7 @@ func TestAPresetKeepsCancelledMessagesFromAPlainPoisonQueue(t *testing.T) {
 		"rebalance": (*fleet).start,
 		"lost connection": func(f *fleet) {
 			f.toBroker.Cut()
-			awaitCalls(f)
+			f.awaitLines("calling", 2*len(ids))
 		},
 	}
 
@@ -49,12 +43,8 @@ func TestAPresetKeepsCancelledMessagesFromAPlainPoisonQueue(t *testing.T) {
 			}
 
 			f.start()
-
-			for _, id := range ids {
-				require.OK(t, f.publish("orders", id))
-			}
-
-			awaitCalls(f)
+			f.mustPublish("orders", ids...)
+			f.awaitLines("calling", len(ids))
 
 			f.spec.PrintsCalls = false
 			f.spec.Call = 0

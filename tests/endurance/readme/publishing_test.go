@@ -21,13 +21,11 @@ func receiveDuplicates(f *fleet) {
 	f.start()
 	f.start()
 
-	for n := range 2 * entries {
-		require.OK(f.t, f.publish("entries", entryID(n/2)))
+	for _, id := range entryIDs(entries) {
+		f.mustPublish("entries", id, id)
 	}
 
 	f.awaitOutputs(entries)
-	f.stop()
-	f.stop()
 	f.judgeOutputs(entries)
 	f.requireNoCopies(entries)
 }
@@ -72,16 +70,12 @@ func outlastRetry(f *fleet) {
 
 	require.OK(f.t, os.WriteFile(f.spec.Refusal, nil, 0o600))
 	f.start()
-
-	for n := range entries {
-		require.OK(f.t, f.publish("entries", entryID(n)))
-	}
+	f.mustPublish("entries", entryIDs(entries)...)
 
 	require.EventuallyWithin(f.t, patience, "refusals", func() bool { return must(os.Stat(f.spec.Refusal)).Size() >= refusals })
 	require.OK(f.t, os.Remove(f.spec.Refusal))
 
 	f.awaitOutputs(entries)
-	f.stop()
 	f.judgeOutputs(entries)
 	f.requireNoCopies(entries)
 	f.requireOrder(entries)
@@ -94,10 +88,7 @@ func continueAfterStop(f *fleet) {
 	f.spec.Ledger.StopsIdleHandler = true
 	f.spec.Durations = map[string]time.Duration{"Resend": time.Second} // the pause lasts twice as long
 	f.start()
-
-	for _, id := range ids {
-		require.OK(f.t, f.publish("entries", id))
-	}
+	f.mustPublish("entries", ids...)
 
 	require.Eventually(f.t, "the entries' other outputs arrive", func() bool { return len(byEvent(f.outputs(viaOpen))) == len(ids) })
 	f.stop()

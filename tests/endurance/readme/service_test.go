@@ -11,7 +11,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -66,7 +65,6 @@ type instanceSpec struct {
 	InsertEffect string
 	Refusal      string // while this file exists, the topics "reported" and "booked" refuse messages, and add a byte to it
 	Hang         string // while this file exists, the kinds quits and logs wait, and write their ids to it
-	Log          string // the file for the logs of all instances
 
 	Call         time.Duration // how long the handler waits for another service
 	Timeout      time.Duration // of a handler, which also sets WithTxTimeout; by default, only Timeout, and long enough for a hang
@@ -81,10 +79,9 @@ type instanceSpec struct {
 	Durations map[string]time.Duration // replace the library's fixed durations
 }
 
-// serve runs an instance until it is stopped. It prints a line when it has subscribed.
+// serve runs an instance until it is stopped.
 func serve(spec instanceSpec) error {
-	logFile := must(os.OpenFile(spec.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
-	slog.SetDefault(slog.New(slog.NewTextHandler(logFile, nil)).With("pid", os.Getpid()))
+	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, nil)))
 
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -138,7 +135,7 @@ func serve(spec instanceSpec) error {
 	go func() {
 		<-router.Running()
 		prepareLedger()
-		fmt.Println("started")
+		process.Ready()
 
 		_ = process.UntilStopped()
 
@@ -149,17 +146,7 @@ func serve(spec instanceSpec) error {
 		}
 	}()
 
-	err := router.Run(ctx)
-	if err != nil {
-		slog.Error("the router has failed", "error", err) // a failed test shows the log
-	}
-
-	// Watermill's RabbitMQ client has a data race when it reconnects, for which os.Exit would change the exit code.
-	if err == nil && spec.Client.Broker == "rabbitmq" && !spec.Client.IsPreset {
-		syscall.Exit(0)
-	}
-
-	return err
+	return router.Run(ctx)
 }
 
 const (

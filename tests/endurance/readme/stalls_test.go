@@ -52,8 +52,7 @@ type shop struct {
 	running   sync.RWMutex // each delivery holds a read lock; see endWithStop
 	isStopped bool
 
-	mu       sync.Mutex
-	failures []time.Duration // how long each failed delivery has taken
+	failures running.List[time.Duration] // how long each failed delivery has taken
 }
 
 // forEachShop runs a test for each wiring on each client, such as "nats/preset".
@@ -154,8 +153,7 @@ func (s *shop) endWithStop(h message.HandlerFunc) message.HandlerFunc {
 
 func (s *shop) newPublisher(c client) message.Publisher {
 	publisher, err := c.newPublisher()
-	require.OK(s.t, err)
-	s.t.Cleanup(func() { require.OK(s.t, publisher.Close()) })
+	running.CloseLater(s.t, publisher, err)
 
 	return publisher
 }
@@ -166,21 +164,11 @@ func (s *shop) timeFailures(h message.HandlerFunc) message.HandlerFunc {
 
 		outputs, err := h(msg)
 		if err != nil && msg.Context().Err() == nil {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-
-			s.failures = append(s.failures, time.Since(began))
+			s.failures.Add(time.Since(began))
 		}
 
 		return outputs, err
 	}
-}
-
-func (s *shop) failed() []time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return slices.Clone(s.failures)
 }
 
 func (s *shop) order(ids ...string) {
@@ -221,7 +209,7 @@ func (s *shop) handleTenOrders(failing int) {
 		return
 	case ordinary:
 		s.awaitLog("Inbox saw the ack of an event", failing)
-		require.Equal(s.t, "nacks", len(s.failed()), 0)
+		require.Equal(s.t, "nacks", len(s.failures.All()), 0)
 	default:
 		s.awaitLog("Inbox could not publish the messages of a processed event", 1)
 	}
@@ -311,8 +299,8 @@ func TestAnEventWithoutAnIDDoesNotSpin(t *testing.T) {
 		case plain:
 			s.db.AwaitEffects(t, "order")
 		case ordinary:
-			require.EventuallyWithin(t, patience, "redeliveries", func() bool { return len(s.failed()) >= 3 })
-			require.Equal(t, "each nack follows a pause", slices.Min(s.failed()) >= nackPause, true)
+			require.EventuallyWithin(t, patience, "redeliveries", func() bool { return len(s.failures.All()) >= 3 })
+			require.Equal(t, "each nack follows a pause", slices.Min(s.failures.All()) >= nackPause, true)
 			s.db.RequireOnce(t)
 		default:
 			testdb.AwaitDead(t, s.ib, 1)
@@ -330,7 +318,7 @@ func TestAHandlersFailureIsNackedWithoutAPause(t *testing.T) {
 
 			forEachShop(t, []string{"rabbitmq/watermill"}, []string{ordinary}, func(t *testing.T, s *shop) {
 				s.start(func(*message.Message) error {
-					if slices.ContainsFunc(s.failed(), func(d time.Duration) bool { return d < nackPause }) {
+					if slices.ContainsFunc(s.failures.All(), func(d time.Duration) bool { return d < nackPause }) {
 						return nil
 					}
 
