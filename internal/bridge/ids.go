@@ -5,6 +5,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/identity/producer"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
 // IsPlaceholder reports whether id only stands in for a real id, so that the inbox treats it as missing.
@@ -21,3 +22,9 @@ func Spellings(id string) []string {
 
 	return slices.Compact(append([]string{id}, others...))
 }
+
+// Event has the fields of inbox.Event.
+type Event = identity.Event
+
+// HasID is [operator.HasID].
+func HasID(ev Event, key [16]byte, id string) bool { return operator.HasID(ev, key, id) }

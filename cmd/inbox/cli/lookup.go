@@ -142,15 +142,7 @@ func parseKey(text string) (inbox.Key, bool) {
 // isTimed reports whether an event's id contains its time, as a UUIDv7 or a ULID does.
 func isTimed(id string) bool { return !inbox.KeyOf(inbox.Event{ID: id}).Time().IsZero() }
 
-// hasID reports whether an entry that was read with Filter.Brief has this id. Such an entry has only the printable form
-// of its id. That form differs from a long or unprintable id, and several long ids can share it, so hasID recognises
-// such an id by computing its key.
-func hasID(e inbox.Entry, id string) bool {
-	named := e.Event
-	named.ID = id
-
-	return slices.Contains(bridge.Spellings(id), e.Event.ID) || inbox.KeyOf(named) == e.Key
-}
+func hasID(e inbox.Entry, id string) bool { return bridge.HasID(bridge.Event(e.Event), e.Key, id) }
 
 // preferGivenCase drops an event whose UUID differs from id in case, if an event of the same consumer and source
 // matches id exactly.

@@ -111,17 +111,23 @@ func (o *Operator) FindIDs(ctx context.Context, ids []string) (map[string][]iden
 
 	for _, e := range entries {
 		for _, id := range idsByForm[e.Event.ID] {
-			named := e.Event
-			named.ID = id
-
-			// Several long ids can share a printable form, so the key decides.
-			if identity.Printable(id) == id || identity.KeyOf(named) == e.Key {
+			if HasID(e.Event, e.Key, id) {
 				found[id] = append(found[id], e.Key)
 			}
 		}
 	}
 
 	return found, nil
+}
+
+// HasID reports whether an event that was read without its message has this id. Such an event has only the printable form
+// of its id. That form differs from a long or unprintable id, and several long ids can share it, so the key then decides.
+func HasID(ev identity.Event, key identity.Key, id string) bool {
+	spellings := producer.Spellings(id)
+	isSpelled := slices.Contains(spellings[:], ev.ID)
+	ev.ID = id
+
+	return isSpelled || identity.KeyOf(ev) == key
 }
 
 // KeysOfIDs returns the keys of the events that may have any of these ids. The index finds an id with a time, and the
