@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // The test fails if an upgrade of pgx, puddle or x/sync removes a field that the package reads.
@@ -44,7 +46,7 @@ func TestThePoolHasItsPrivateFields(t *testing.T) {
 			t.Errorf("got %d waiters behind the first caller; known: %t", waiters, isKnown)
 		}
 
-		if privateField[chan struct{}](pool, "closeChan") == nil {
+		if bridge.PrivateField[chan struct{}](pool, "closeChan") == nil {
 			t.Error("the pool has no closeChan")
 		}
 	})

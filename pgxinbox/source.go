@@ -81,8 +81,8 @@ func (s *source) Stats() sql.DBStats {
 // Waiters reads the pool's private queue. The public statistics count a wait only at its end, which never comes in a
 // deadlock.
 func (s *source) Waiters() (n int, isKnown bool) {
-	mu := privateField[sync.Mutex](s.pool, "p", "acquireSem", "mu")
-	waiters := privateField[list.List](s.pool, "p", "acquireSem", "waiters")
+	mu := bridge.PrivateField[sync.Mutex](s.pool, "p", "acquireSem", "mu")
+	waiters := bridge.PrivateField[list.List](s.pool, "p", "acquireSem", "waiters")
 
 	if mu == nil || waiters == nil {
 		return 0, false

@@ -3,6 +3,7 @@ package bridge
 import (
 	"database/sql"
 
+	"github.com/watermill-inbox/inbox/internal/base/inspect"
 	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
 
@@ -16,3 +17,6 @@ type Source interface {
 // ShareSource returns a function that makes the inboxes on db share out the connections of source. Call that function
 // before the first inbox.New on db.
 func ShareSource(source Source) (attach func(db *sql.DB)) { return gate.ShareSource(source) }
+
+// PrivateField is [inspect.Private].
+func PrivateField[T any](owner any, path ...string) *T { return inspect.Private[T](owner, path...) }
