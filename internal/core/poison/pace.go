@@ -16,8 +16,13 @@ import (
 // Good messages come first: the time since the message's previous call counts, so the waits of many failing messages do
 // not add up, and any success of the handler ends the spacing.
 
-// paceStep is how much each failure after the first adds to the time between a message's calls, up to nackPause.
-const paceStep = 5 * time.Millisecond
+const (
+	// paceStep is how much each failure after the first adds to the time between a message's calls, up to nackPause.
+	paceStep = 5 * time.Millisecond
+	// nackPause is the longest spacing. A failure that every message would meet waits that long at once, before its nack:
+	// a publisher that is closed although the process keeps running, or an error of the inbox that no poison queue takes.
+	nackPause = 250 * time.Millisecond
+)
 
 // deliverAtPace calls deliver, and counts an error, a panic or a nack as a failure of the message.
 func (f *filter) deliverAtPace(msg *message.Message) ([]*message.Message, error) {
