@@ -20,13 +20,7 @@ var _ store.ParsingEngine = Engine{}
 func (Engine) NewParser(driverConn any, columns int) store.Parser {
 	conn := reflect.ValueOf(driverConn)
 
-	known, ok := typeMethods.Load(conn.Type())
-	if !ok {
-		known = findTypeMethods(conn.Type())
-		typeMethods.Store(conn.Type(), known)
-	}
-
-	methods := known.(*pgxTypeMethods)
+	methods := byType(&typeMethods, conn.Type(), findTypeMethods)
 	if methods == nil {
 		return nil
 	}
@@ -128,9 +122,6 @@ func (p *parser) builtInOID(typeName string) (oid uint32) {
 
 // builtInOIDs has the results of builtInOID, which are the same for all connections.
 var builtInOIDs sync.Map
-
-// typeMethods has the result of findTypeMethods by type, because finding a method by name is slow.
-var typeMethods sync.Map
 
 // pgxTypeMethods has the methods that the parser calls, as functions of their receivers.
 type pgxTypeMethods struct {

@@ -25,6 +25,16 @@ const (
 // hasMessages reports whether the rows of the place are stored messages.
 func (p Place) hasMessages() bool { return p == InUnfinished || p == InDeadLetters }
 
+// Columns returns the table of [InSteps] or [InOutputs], and the SQL for its data and for a [Candidate]'s label.
+// outputsError is the engine's SQL for the last error of outputs.
+func (p Place) Columns(outputsError string) (table, data, label string) {
+	if p == InSteps {
+		return "{steps}", "result", "step"
+	}
+
+	return "{outputs}", "messages", outputsError
+}
+
 // covers reports whether the place can have events that match the search.
 func (s Search) covers(place Place) bool {
 	switch place {

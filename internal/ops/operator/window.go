@@ -57,8 +57,8 @@ const (
 	lockPause    = 50 * time.Millisecond
 )
 
-// windowNeeds is the access for [Operator.ForgetWindow], which must also see what keeps an event.
-var windowNeeds = schema.Needs{
+// PurgeNeeds is the access that row-level security must allow for a purge, and for [Operator.ForgetWindow].
+var PurgeNeeds = schema.Needs{
 	"ledger":   schema.Change | schema.Remove,
 	"outputs":  schema.Remove,
 	"steps":    schema.Remove,
@@ -78,7 +78,7 @@ func (o *Operator) ForgetWindow(ctx context.Context, f *Forgetting) error {
 
 			f.Until = min(f.Until, now)
 
-			return schema.For(shard).CheckPolicies(ctx, tx, windowNeeds)
+			return schema.For(shard).CheckPolicies(ctx, tx, PurgeNeeds)
 		})
 	})
 	if err != nil {

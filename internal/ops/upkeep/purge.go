@@ -55,14 +55,6 @@ const maxPurged = 2000
 
 var purgeLimits = store.Limits{Lock: lockWait}
 
-// purgeNeeds is the access that row-level security must allow for a purge.
-var purgeNeeds = schema.Needs{
-	"ledger":   schema.Change | schema.Remove,
-	"outputs":  schema.Remove,
-	"steps":    schema.Remove,
-	"payloads": schema.Read,
-}
-
 // clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future sort after the
 // current events, so a separate scan looks for them.
 const clockSkew = time.Hour
@@ -152,7 +144,7 @@ func (p *purging) prepare(
 	ctx context.Context, age time.Duration, dropsPartitions bool,
 ) (tables []store.Table, err error) {
 	err = p.shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
-		if err := schema.For(p.shard).CheckPolicies(ctx, tx, purgeNeeds); err != nil {
+		if err := schema.For(p.shard).CheckPolicies(ctx, tx, operator.PurgeNeeds); err != nil {
 			return err
 		}
 
