@@ -74,11 +74,6 @@ func TestTxTimeout(t *testing.T) {
 	})
 
 	testdb.ForEach(t, testdb.All, "ends a statement that is running", func(t *testing.T, db *testdb.DB) {
-		query := "SELECT pg_sleep(60)"
-		if db.Engine.Dialect == inbox.SQLite {
-			query = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
-		}
-
 		ib := newInbox(t, db, inbox.WithTxTimeout(short))
 		started := time.Now()
 
@@ -87,10 +82,10 @@ func TestTxTimeout(t *testing.T) {
 
 			var ignored any
 
-			return nil, tx.QueryRowContext(msg.Context(), query).Scan(&ignored)
+			return nil, tx.QueryRowContext(msg.Context(), db.SlowQuery()).Scan(&ignored)
 		}, delivery("e1"))
 
-		if err == nil || time.Since(started) > require.Patience/2 {
+		if !errors.Is(err, context.DeadlineExceeded) || time.Since(started) > require.Patience/2 {
 			t.Fatalf("ended after %s with error %v", time.Since(started), err)
 		}
 
