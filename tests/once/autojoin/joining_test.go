@@ -33,7 +33,7 @@ func TestACallWithoutTheContextJoins(t *testing.T) {
 	on(t, testdb.All, "in each form", func(t *testing.T, s *service) {
 		s.SetMaxOpenConns(1)
 
-		prepared, err := s.joined.Prepare(s.InsertEffect()) //nolint:sqlclosecheck // the linter misses the deferred call
+		prepared, err := s.joined.Prepare(s.InsertEffect())
 		require.OK(t, err)
 
 		defer prepared.Close()

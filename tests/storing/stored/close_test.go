@@ -19,7 +19,7 @@ func (p *process) startClosing(t testing.TB) (closed <-chan error) {
 	t.Helper()
 
 	closed = running.Go(p.subscriber.Close)
-	require.Await(t, "the broker to be closed", p.broker.closed)
+	require.Await(t, "the broker to be closed", p.closed)
 
 	return closed
 }

@@ -42,7 +42,7 @@ func startLingering(t *testing.T, db *testdb.DB, opts ...inbox.SubscriberOption)
 
 	p = &process{Inbox: ib, broker: b.broker, subscriber: sub}
 	t.Cleanup(func() {
-		require.OK(t, p.broker.Close())
+		require.OK(t, p.Close())
 		p.close(t)
 	})
 

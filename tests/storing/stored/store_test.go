@@ -19,7 +19,7 @@ func sendTogether(t testing.TB, db *testdb.DB, p *process, messages ...*message.
 
 	awaitHeld, release := holdStores(t, db)
 	first := delivery("first")
-	before := int(p.broker.taken.Load())
+	before := int(p.taken.Load())
 
 	p.send(t, orders, first)
 	awaitHeld()
