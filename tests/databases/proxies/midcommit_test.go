@@ -62,7 +62,7 @@ func TestServerThatGoesAwayDuringCommits(t *testing.T) {
 				require.OK(t, end.now(server))
 				require.OK(t, session.Close())
 				require.OK(t, server.Start(t.Context()))
-				_ = <-gone // with an error if the server is back before the inbox notices
+				t.Log("the interrupted delivery:", <-gone) // with an error if the server is back before the inbox notices
 				require.OK(t, together(ids, 2, func(id string) error { return untilHandled(ib, h, id) }))
 				db.SetMaxIdleConns(0) // closes connections that are still broken
 
