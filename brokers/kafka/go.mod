@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.63.0
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20270109025622-1871948454d7
+	github.com/watermill-inbox/inbox v0.0.0-20270109064626-2e6b7903f81a
 )
 
 require (
