@@ -54,6 +54,9 @@ func Save(ctx context.Context, db *store.DB, consumer string, current func() Les
 		return nil
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, db.Timing.Lesson) // only now, because thisBuild may have taken long
+	defer cancel()
+
 	return db.Write(ctx, func(tx *store.Tx) error {
 		if err := db.Upkeep.LockNote(ctx, tx, noteName(consumer)); err != nil {
 			return err

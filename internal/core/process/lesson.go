@@ -13,13 +13,10 @@ import (
 // A consumer begins with the settings that earlier processes have learned, and saves what it learns itself. That is
 // only advice: after an error nothing is tried again, and the handler is repeated as if it were new.
 
-// lessonTimeout limits reading or saving a lesson.
-const lessonTimeout = 2 * time.Second
-
 // recallLesson runs before a consumer's first transaction, and the consumer's other calls wait for it. No call has a
 // connection yet, so a pool of one is enough.
 func (p *Processor) recallLesson(c *Call) {
-	limit := lessonTimeout
+	limit := p.DB.Timing.Lesson
 	if deadline, ok := c.Context.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/10) // the time belongs to the handler
 	}
@@ -35,6 +32,10 @@ func (p *Processor) recallLesson(c *Call) {
 	userHasLevel := configured != nil && configured.Isolation != sql.LevelDefault
 
 	if recalled.Isolation == sql.LevelReadCommitted && !userHasLevel {
+		// Load has also hashed the executable, which may have used up the first limit.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), limit)
+		defer cancel()
+
 		err = c.consumer.isolation.PreferReadCommitted(ctx, p.DB)
 	}
 
@@ -54,10 +55,7 @@ func (p *Processor) saveLesson(c *Call) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), lessonTimeout)
-	defer cancel()
-
-	p.logLessonError(c, lesson.Save(ctx, p.DB, c.Event.Consumer, c.consumer.lesson))
+	p.logLessonError(c, lesson.Save(context.WithoutCancel(c.Context), p.DB, c.Event.Consumer, c.consumer.lesson))
 }
 
 func (c *consumer) lesson() lesson.Lesson {

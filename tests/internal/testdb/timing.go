@@ -29,6 +29,11 @@ func (db *DB) SetDuration(t testing.TB, name string, value time.Duration) {
 	})
 }
 
+// SetDefaultDuration changes a duration for all inboxes of the process, if this version of the library has it.
+func SetDefaultDuration(name string, value time.Duration) {
+	timing.Set(nil, func(d *timing.Durations) { SetByName(d, name, value) })
+}
+
 // SetByName sets a duration, and reports whether this version of the library has it.
 func SetByName(d *timing.Durations, name string, value time.Duration) bool {
 	field := reflect.ValueOf(d).Elem().FieldByName(name)

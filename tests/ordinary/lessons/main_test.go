@@ -20,6 +20,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	// On a busy machine, the default limit would lose a lesson now and then, as it may.
+	testdb.SetDefaultDuration("Lesson", require.Patience)
+
 	process.Main(childVariable, runChild)
 	leaks.Verify(m)
 }

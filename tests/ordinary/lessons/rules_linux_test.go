@@ -100,12 +100,15 @@ func TestALessonThatCannotBeSavedCostsOneRepeat(t *testing.T) {
 
 		locking := db.Hold(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = '' WHERE duty LIKE 'lesson %'")
 
+		db.SetDuration(t, "Lesson", 3*time.Second)
+
 		s := start(t, db)
 		require.Equal(t, "calls", []int{s.calls(t, learner), s.calls(t, learner)}, []int{2, 1})
 		require.Equal(t, "failed writes", s.Log.Count("could not share"), 1)
 		s.Log.RequireWarnings(t)
 
 		require.OK(t, locking.Rollback())
+		db.SetDuration(t, "Lesson", require.Patience)
 		teach(t, db)
 		require.Equal(t, "calls once the lesson is saved", start(t, db).calls(t, learner), 1)
 	})
