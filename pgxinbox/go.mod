@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/watermill-inbox/inbox v0.0.0-20270109064626-2e6b7903f81a
+	github.com/watermill-inbox/inbox v0.0.0-20270109100014-84d6bea3007b
 )
 
 require (

@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270109064626-2e6b7903f81a
+	github.com/watermill-inbox/inbox v0.0.0-20270109100014-84d6bea3007b
 	modernc.org/sqlite v1.64.0
 )
 

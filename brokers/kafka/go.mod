@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.63.0
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20270109064626-2e6b7903f81a
+	github.com/watermill-inbox/inbox v0.0.0-20270109100014-84d6bea3007b
 )
 
 require (
