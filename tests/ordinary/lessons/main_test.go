@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// On a busy machine, the default limit would lose a lesson now and then, as it may.
+	// A lesson is dropped if its query exceeds the limit, which a busy machine can cause.
 	testdb.SetDefaultDuration("Lesson", require.Patience)
 
 	process.Main(childVariable, runChild)

@@ -100,7 +100,7 @@ func TestALessonThatCannotBeSavedCostsOneRepeat(t *testing.T) {
 
 		locking := db.Hold(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = '' WHERE duty LIKE 'lesson %'")
 
-		db.SetDuration(t, "Lesson", 3*time.Second)
+		db.SetDuration(t, "Lesson", 2*time.Second) // the default
 
 		s := start(t, db)
 		require.Equal(t, "calls", []int{s.calls(t, learner), s.calls(t, learner)}, []int{2, 1})
