@@ -1,6 +1,7 @@
 package lesson
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -32,6 +33,20 @@ var thisBuild = sync.OnceValue(func() string {
 
 	return fmt.Sprintf("%.16x", hash.Sum(nil))
 })
+
+// awaitHash waits until thisBuild returns at once. If ctx ends first, the hashing goes on for later callers.
+func awaitHash(ctx context.Context) error {
+	hashed := make(chan string, 1)
+
+	go func() { hashed <- thisBuild() }()
+
+	select {
+	case <-hashed:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("hashing the executable: %w", ctx.Err())
+	}
+}
 
 // isInExecutable reports whether this code is mapped from the executable. Otherwise the executable is a loader, or the
 // host of a shared library, and is the same for all builds.

@@ -39,12 +39,23 @@ func Load(ctx context.Context, db *store.DB, consumer string) (Lesson, error) {
 		return Lesson{}, nil
 	}
 
-	entries, err := store.Query(ctx, db, func(tx *store.Tx) ([]entry, error) { return read(ctx, db, tx, consumer) })
-	if i := slices.IndexFunc(entries, isOfThisBuild); i >= 0 {
-		return entries[i].Lesson, err
+	querying, cancel := context.WithTimeout(ctx, db.Timing.Lesson)
+	defer cancel()
+
+	entries, err := store.Query(querying, db, func(tx *store.Tx) ([]entry, error) { return read(querying, db, tx, consumer) })
+	if err != nil || len(entries) == 0 {
+		return Lesson{}, err
 	}
 
-	return Lesson{}, err
+	if err := awaitHash(ctx); err != nil {
+		return Lesson{}, err
+	}
+
+	if i := slices.IndexFunc(entries, isOfThisBuild); i >= 0 {
+		return entries[i].Lesson, nil
+	}
+
+	return Lesson{}, nil
 }
 
 // Save replaces this executable's lesson for a consumer. It calls current under the note's lock, so the last of

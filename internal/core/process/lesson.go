@@ -16,13 +16,14 @@ import (
 // recallLesson runs before a consumer's first transaction, and the consumer's other calls wait for it. No call has a
 // connection yet, so a pool of one is enough.
 func (p *Processor) recallLesson(c *Call) {
-	limit := p.DB.Timing.Lesson
-	if deadline, ok := c.Context.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/10) // the time belongs to the handler
-	}
+	ctx := context.WithoutCancel(c.Context)
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), limit)
-	defer cancel()
+	if deadline, ok := c.Context.Deadline(); ok {
+		var cancel context.CancelFunc
+
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10) // the time belongs to the handler
+		defer cancel()
+	}
 
 	recalled, err := lesson.Load(ctx, p.DB, c.Event.Consumer)
 	c.consumer.guarded.Store(recalled.Guarded)
@@ -32,11 +33,10 @@ func (p *Processor) recallLesson(c *Call) {
 	userHasLevel := configured != nil && configured.Isolation != sql.LevelDefault
 
 	if recalled.Isolation == sql.LevelReadCommitted && !userHasLevel {
-		// Load has also hashed the executable, which may have used up the first limit.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), limit)
+		querying, cancel := context.WithTimeout(ctx, p.DB.Timing.Lesson)
 		defer cancel()
 
-		err = c.consumer.isolation.PreferReadCommitted(ctx, p.DB)
+		err = c.consumer.isolation.PreferReadCommitted(querying, p.DB)
 	}
 
 	c.consumer.saved.Store(new(c.consumer.lesson()))

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -28,7 +29,7 @@ func build(t *testing.T, version string) (path string) {
 func launch(t *testing.T, db *testdb.DB, executable, handler string) (handle func() string) {
 	t.Helper()
 
-	p := process.StartProgram(t, executable, childVariable, child{process.DatabaseOf(db), handler})
+	p := process.StartProgram(t, executable, childVariable, child{Database: process.DatabaseOf(db), Handler: handler})
 	require.Equal(t, "the first line", require.Await(t, "the start", p.Lines), "ready")
 
 	return func() string {
@@ -62,6 +63,21 @@ func TestAChangedHandlerBeginsAtTheServersLevel(t *testing.T) {
 	onMySQL(t, func(t *testing.T, db *testdb.DB) {
 		require.Equal(t, "calls of the old handler", launch(t, db, first, "learner")(), "2")
 		require.Equal(t, "calls of the new handler", launch(t, db, second, "observer")(), "1")
+		require.Equal(t, "stable views", db.Effects(t)["stable"], 1)
+	})
+}
+
+func TestHashingTheExecutableLeavesTheHandlerItsTime(t *testing.T) {
+	small, large := build(t, "1"), build(t, "2")
+	require.OK(t, os.Truncate(large, 100<<30)) // takes no space, but longer to hash than the timeout
+
+	t.Parallel()
+
+	onMySQL(t, func(t *testing.T, db *testdb.DB) {
+		require.Equal(t, "calls of the first build", launch(t, db, small, "learner")(), "2")
+
+		p := process.StartProgram(t, large, childVariable, child{process.DatabaseOf(db), "observer", 20 * time.Second})
+		p.Stop(t)
 		require.Equal(t, "stable views", db.Effects(t)["stable"], 1)
 	})
 }

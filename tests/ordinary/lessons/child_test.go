@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -20,6 +21,7 @@ type child struct {
 	process.Database
 
 	Handler string
+	Timeout time.Duration // as of a Timeout in front of the inbox; 0 for none
 }
 
 func runChild(c child) error {
@@ -43,6 +45,13 @@ func runChild(c child) error {
 
 	calls, msg := 0, message.NewMessage(watermill.NewUUID(), nil)
 	h := map[string]handler{"learner": learner, "observer": observer}[c.Handler]
+
+	if c.Timeout > 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), c.Timeout)
+		defer cancel()
+
+		msg.SetContext(ctx)
+	}
 
 	err = fixture.Handle(ib, msg, func(ctx context.Context) error {
 		calls++
