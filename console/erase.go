@@ -40,8 +40,8 @@ func (c *console) countUnrecorded(ctx context.Context, shown []inbox.Entry) (int
 
 	for _, p := range processes {
 		for _, e := range p.Failing {
-			if key := keyOfFailing(e); slices.Contains(keys, key) {
-				unrecorded[key] = true
+			if slices.Contains(keys, e.Key) {
+				unrecorded[e.Key] = true
 			}
 		}
 	}

@@ -16,9 +16,7 @@ func failingEventsOf(consumer string, processes []inbox.Process) (failing []inbo
 				continue
 			}
 
-			i := slices.IndexFunc(failing, func(f inbox.FailingEvent) bool {
-				return f.Source == e.Source && f.EventID == e.EventID
-			})
+			i := slices.IndexFunc(failing, func(f inbox.FailingEvent) bool { return f.Key == e.Key })
 			if i < 0 {
 				failing = append(failing, e)
 			} else {
@@ -57,8 +55,4 @@ func failingConsumers(processes []inbox.Process) (names []string) {
 	slices.Sort(names)
 
 	return slices.Compact(names)
-}
-
-func keyOfFailing(e inbox.FailingEvent) inbox.Key {
-	return inbox.KeyOf(inbox.Event{Consumer: e.Consumer, Source: e.Source, ID: e.EventID})
 }

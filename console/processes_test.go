@@ -12,7 +12,7 @@ func TestAnEventThatFailsInSeveralProcessesIsListedOnce(t *testing.T) {
 	t.Parallel()
 
 	now := time.Now()
-	other := inbox.FailingEvent{Consumer: "billing", EventID: "e2", Failures: 1}
+	other := inbox.FailingEvent{Key: inbox.Key{2}, Consumer: "billing", EventID: "e2", Failures: 1}
 
 	got := failingEventsOf("billing", []inbox.Process{
 		{Failing: []inbox.FailingEvent{

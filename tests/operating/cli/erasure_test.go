@@ -329,3 +329,62 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		require.Lacks(t, s.dump(t), "receipt")
 	})
 }
+
+// A heartbeat has only the printable names of a failing event, which may give another key than that of its results.
+func TestErasingAPoisonedEventWhoseNamesDoNotGiveItsKey(t *testing.T) {
+	t.Parallel()
+
+	var (
+		long    = strings.Repeat("x", 300)
+		created = time.Now()
+	)
+
+	events := map[string]struct {
+		ids     []string
+		options []inbox.Option
+	}{
+		"long ids":          {ids: []string{long + "1", long + "2"}},
+		"an unprintable id": {ids: []string{"e\x011"}},
+		"an event time": {
+			ids:     []string{"e1"},
+			options: []inbox.Option{inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return created, true })},
+		},
+	}
+
+	routes := map[string]func(t *testing.T, s *station, ids []string){
+		"the id": func(t *testing.T, s *station, ids []string) {
+			s.run(t, done, append([]string{"erase", "--yes"}, ids...)...)
+		},
+		"the search's advice": func(t *testing.T, s *station, _ []string) {
+			_, notes := s.run(t, negative, "search", "declined")
+			for line := range strings.Lines(notes) {
+				if _, command, ok := strings.Cut(line, "run: inbox "); ok {
+					s.run(t, done, strings.Fields(command)...)
+				}
+			}
+		},
+		"the console": func(t *testing.T, s *station, ids []string) {
+			pages := s.pages(t, console.WithAuthorizeErase(anybody))
+			form := keysField(send(pages, http.MethodGet, "/search?error=declined", "").Body.String())
+			require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), fmt.Sprint("erased=", len(ids)))
+		},
+	}
+
+	for name, c := range events {
+		for route, erase := range routes {
+			testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, name+" by "+route, func(t *testing.T, db *testdb.DB) {
+				s, stop := startMiddlewareAlone(t, db, c.options...)
+				for _, id := range c.ids {
+					s.poison(t, id, "charge", "receipt")
+				}
+
+				require.Eventually(t, "the errors are reported", func() bool { return strings.Count(s.dump(t), "declined") == len(c.ids) })
+				stop()
+
+				erase(t, s, c.ids)
+				require.Equal(t, "results", db.Count(t, "inbox_steps"), 0)
+				require.Lacks(t, s.dump(t), "declined")
+			})
+		}
+	}
+}

@@ -24,13 +24,13 @@ import (
 )
 
 // startMiddlewareAlone returns a service that writes heartbeats and has no subscriber of the inbox.
-func startMiddlewareAlone(t *testing.T, db *testdb.DB) (s *station, stop func()) {
+func startMiddlewareAlone(t *testing.T, db *testdb.DB, opts ...inbox.Option) (s *station, stop func()) {
 	t.Helper()
 	db.SetTiming(t, func(d *timing.Durations) {
 		d.Heartbeat, d.Silence, d.Resign = 50*time.Millisecond, time.Minute, time.Minute
 	})
 
-	s = newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
+	s = newStation(t, db, append(opts, inbox.WithLogger(watermill.NopLogger{}))...)
 
 	return s, fixture.StartUpkeep(t, s.ib)
 }
