@@ -264,9 +264,8 @@ func describeUnrecorded(
 // describePoisoning returns a sentence for each unrecorded event with results of Once, and for each dead letter with a
 // poison copy. It ignores errors, because the sentences only add to an answer.
 func describePoisoning(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry) []string {
-	known := possibleScopesOf(ctx, ib, scope{consumer: ev.Consumer, source: ev.Source}, entries)
-	unrecorded, _ := known.findUnrecorded(ctx, ib, ev.ID)
-	sentences := convertAll(unrecorded, describeResults)
+	unrecorded, _ := searchUnrecorded(ctx, ib, scope{consumer: ev.Consumer, source: ev.Source}, entries).Find(ctx, ev.ID)
+	sentences := convertAll(withResults(unrecorded), describeResults)
 
 	dead := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return e.State != inbox.StateDead })
 	copied, _ := bridge.FindCopied(ctx, ib, keysOf(dead)...)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -328,6 +329,17 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
 		require.Lacks(t, s.dump(t), "receipt")
 	})
+
+	testdb.ForEach(t, withOnce, "starts from the same results in both tools", func(t *testing.T, db *testdb.DB) {
+		s, _ := startMiddlewareAlone(t, db)
+		s.poison(t, "e1", "charge", "receipt")
+		s.awaitStatus(t, "1h", done, `failing: event "e1"`)
+
+		_, complaint := s.run(t, negative, "show", "e1", "--scan")
+		require.Contains(t, complaint, `"billing" has no record of "e1", but keeps results of Once under the key `+keyOf("e1"))
+		require.Contains(t, s.page(t, "event?id=e1"), "of <bdi>billing</bdi> has step results", keyOf("e1"))
+		require.Lacks(t, s.page(t, "event?id=e1&consumer=mailer"), "step results")
+	})
 }
 
 // A heartbeat has only the printable names of a failing event, which may give another key than that of its results.
@@ -363,7 +375,14 @@ func TestErasingAPoisonedEventWhoseNamesDoNotGiveItsKey(t *testing.T) {
 				}
 			}
 		},
-		"the console": func(t *testing.T, s *station, ids []string) {
+		"the id's page": func(t *testing.T, s *station, ids []string) {
+			pages := s.pages(t, console.WithAuthorizeErase(anybody))
+			for _, id := range ids {
+				form := keysField(send(pages, http.MethodGet, "/event?id="+url.QueryEscape(id), "").Body.String())
+				require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
+			}
+		},
+		"the console's search": func(t *testing.T, s *station, ids []string) {
 			pages := s.pages(t, console.WithAuthorizeErase(anybody))
 			form := keysField(send(pages, http.MethodGet, "/search?error=declined", "").Body.String())
 			require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), fmt.Sprint("erased=", len(ids)))

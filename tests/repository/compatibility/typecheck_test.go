@@ -86,7 +86,8 @@ func exportData(t *testing.T, tree, workspace string, paths []string) importer.L
 	return func(path string) (io.ReadCloser, error) { return os.Open(files[path]) }
 }
 
-// check type-checks a package whose own imports are checked already.
+// check type-checks a package whose own imports are checked already. The only error that it accepts is a name of the
+// bridge that is gone, and that has an upgrade step in the changelog.
 func (c checker) check(t *testing.T, p *packages.Package) {
 	t.Helper()
 
@@ -100,9 +101,13 @@ func (c checker) check(t *testing.T, p *packages.Package) {
 		require.OK(t, err)
 	}
 
-	config := types.Config{Importer: c}
-	c.checked[p.PkgPath], err = config.Check(p.PkgPath, c.files, files, nil)
-	require.OK(t, err)
+	config := types.Config{Importer: c, Error: func(err error) {
+		_, name, lacksBridge := strings.Cut(err.Error(), ": undefined: bridge.")
+		if !lacksBridge || !hasUpgradeStep(t, "bridge."+name) {
+			t.Error(err)
+		}
+	}}
+	c.checked[p.PkgPath], _ = config.Check(p.PkgPath, c.files, files, nil) // config.Error has seen every error
 }
 
 // Import implements [types.Importer].
