@@ -103,7 +103,9 @@ func (a *app) checkStatus(ctx context.Context, ib *inbox.Inbox, stale time.Durat
 	// A lower bound can prove that a check fails, but not that it passes.
 	hasCondition := stale > 0 || dead > 0
 	if hasCondition && verdict == nil && hasLowerBounds(health) {
-		full, err := ib.Health(bridge.WithFullCounts(ctx), stale)
+		bridge.CountAll(ib)
+
+		full, err := ib.Health(ctx, stale)
 		if err != nil {
 			verdict = err
 		} else {

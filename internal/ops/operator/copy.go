@@ -59,7 +59,9 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 		return 0, err
 	}
 
-	report, err := o.Report(WithFullCounts(ctx)) // a limited count could miss a lease
+	const countsAll = true // a limited count could miss a lease
+
+	report, err := o.report(ctx, countsAll)
 	if err != nil {
 		return 0, err
 	}

@@ -58,32 +58,24 @@ const (
 	maxCountedOfQueue = 1_000
 )
 
-type fullCountsKey struct{}
-
-// WithFullCounts returns a context with which Report counts all messages, for decisions that a lower bound cannot make.
-func WithFullCounts(ctx context.Context) context.Context {
-	return context.WithValue(ctx, fullCountsKey{}, true)
+// Report counts messages, and describes the upkeep and the size of the tables.
+func (o *Operator) Report(ctx context.Context) (Report, error) {
+	return o.report(ctx, o.db.Settings.CountsAll)
 }
 
-// leastCounted returns how many messages of each kind a report may count in a queue, however many queues there are.
-func leastCounted(ctx context.Context) int {
-	const all = 1 << 30
-
-	if ctx.Value(fullCountsKey{}) != nil {
-		return all
+// report ignores the limits if countsAll is set, for decisions that a lower bound cannot make.
+func (o *Operator) report(ctx context.Context, countsAll bool) (r Report, err error) {
+	leastOfQueue := maxCountedOfQueue
+	if countsAll {
+		leastOfQueue = 1 << 30
 	}
 
-	return maxCountedOfQueue
-}
-
-// Report counts messages, and describes the upkeep and the size of the tables.
-func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	if !o.db.HasShards() {
-		return o.reportShard(ctx)
+		return o.reportShard(ctx, leastOfQueue)
 	}
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		part, err := For(shard).reportShard(ctx)
+		part, err := For(shard).reportShard(ctx, leastOfQueue)
 		r.add(part)
 
 		return err
@@ -92,9 +84,9 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-func (o *Operator) reportShard(ctx context.Context) (Report, error) {
+func (o *Operator) reportShard(ctx context.Context, leastOfQueue int) (Report, error) {
 	return store.Query(ctx, o.db, func(tx *store.Tx) (r Report, err error) {
-		r.Consumers, err = o.Stats(ctx, tx, maxCounted, leastCounted(ctx))
+		r.Consumers, err = o.Stats(ctx, tx, maxCounted, leastOfQueue)
 		if err != nil {
 			return r, err
 		}

@@ -123,6 +123,13 @@ func TestAnErasureRequest(t *testing.T) {
 			"message event escaped", "metadata event addressed", "last error event failed", "history event retried")
 		require.Contains(t, s.dump(t), name)
 
+		dead := inbox.MessageQuery{State: inbox.StateDead, Payload: name}
+		require.Equal(t, "exact matches", len(s.searchOneByOne(t, dead)), 0)
+
+		dead.Thorough = true
+		require.Contains(t, strings.Join(s.searchOneByOne(t, dead), ", "), "escaped: message", "addressed: metadata", "failed: last error")
+		require.Contains(t, s.page(t, "search?state=dead&payload="+url.QueryEscape(name)), "3 matches")
+
 		_, complaint := s.run(t, negative, "discard", "--payload", name)
 		requireLine(t, complaint, "no dead letter matches")
 
