@@ -16,7 +16,7 @@ const aboutRefused = "nothing runs the letter of a refused event; see " + bridge
 
 // letterKind names a collision letter or the letter of a refused event.
 func letterKind(e inbox.Entry) string {
-	if e.Refused || strings.HasPrefix(e.LastError, bridge.ErrRefusedEvent.Error()) { // also after a discard
+	if e.Refused || bridge.MarksRefusal(e.LastError) {
 		return "refused-event letter"
 	}
 
