@@ -2,12 +2,14 @@ package poison
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/msgstate"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
 // A broker may redeliver a nacked message at once, and each delivery costs a transaction. So the deliveries of a message
@@ -19,8 +21,7 @@ import (
 const (
 	// paceStep is how much each failure after the first adds to the time between a message's calls, up to nackPause.
 	paceStep = 5 * time.Millisecond
-	// nackPause is the longest spacing. A failure that every message would meet waits that long at once, before its nack:
-	// a publisher that is closed although the process keeps running, or an error of the inbox that no poison queue takes.
+	// nackPause is the longest spacing.
 	nackPause = 250 * time.Millisecond
 )
 
@@ -60,4 +61,14 @@ func (f *filter) awaitPace(ctx context.Context, key messageKey) {
 	}
 
 	timing.Sleep(ctx, wait)
+}
+
+// pauseBeforeNack waits for the longest spacing at once after a failure that every message would meet: a publisher that
+// is closed although the process keeps running, or an error of the inbox that no poison queue takes. Spacing out each
+// message alone would not slow down a backlog of such messages.
+func (f *filter) pauseBeforeNack(d *Watched, err error) {
+	isPublisherClosed := errors.Is(err, publish.ErrClosed) && CanNack(d, d.msg)
+	if isPublisherClosed || (f.queue == nil && d.hasFailedInInbox()) {
+		timing.Sleep(d, nackPause)
+	}
 }

@@ -22,8 +22,7 @@
 //
 // A failure that the handler has acked on purpose is acked instead of that last nack, see [NoteDrop].
 //
-// Without a poison queue, the nack of the inbox's own error follows a pause, because a broker may redeliver at once.
-// The deliveries of any message that keeps failing are spaced out, see pace.go.
+// A broker may redeliver a nacked message at once, so pace.go spaces out the deliveries.
 package poison
 
 import (

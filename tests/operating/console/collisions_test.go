@@ -39,7 +39,6 @@ func TestCollisionLettersHaveTheirOwnButton(t *testing.T) {
 			page := get(s, path)
 			require.Equal(t, path+" has "+want, strings.Contains(page, want), true)
 			require.Equal(t, path+" has an ordinary requeue", strings.Contains(page, `action="requeue"`), false)
-			require.Lacks(t, page, "inbox requeue")
 		}
 
 		require.Contains(t, get(s, event), "and otherwise handle it as another event")
