@@ -30,7 +30,7 @@ func (c *console) addHolders(ctx context.Context, query url.Values, erased []inb
 		ids.Add(e.Event.Consumer, e.Event.ID)
 	}
 
-	held, err := bridge.FindHolders(scan, c.ib, ids, make(bridge.StoredLetters[inbox.Key]))
+	held, err := bridge.FindHolders(scan, c.ib, ids, make(bridge.KnownLetters))
 	for _, h := range held[:min(len(held), maxHolders)] {
 		query.Add(heldUnder, h.Key)
 	}

@@ -25,14 +25,39 @@ func (erased ErasedIDs) Add(consumer, id string) {
 // IDs returns the ids in ascending order.
 func (erased ErasedIDs) IDs() []string { return slices.Sorted(maps.Keys(erased)) }
 
+// KnownLetters has the result of [Operator.FindLetters] for each name that has been searched for. A search is most of an
+// erasure's cost beside a backlog, so a tool that needs the letters before and after an erasure searches only once.
+type KnownLetters map[string][]identity.Key
+
+// AddLetters searches for the letters of the names that known lacks.
+func (o *Operator) AddLetters(ctx context.Context, known KnownLetters, names []string) error {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, isKnown := known[name]
+
+		return isKnown
+	})
+	if len(names) == 0 {
+		return nil
+	}
+
+	found, err := o.FindLetters(ctx, names)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		known[name] = found[name]
+	}
+
+	return nil
+}
+
 // Holder is another consumer's event or collision letter with an erased id.
 type Holder struct{ Key, Consumer, Source, EventID string }
 
 // FindHolders returns the events and collision letters that have the erased ids, belong to other consumers, and are not
-// erased. If the slower search for letters, findLetters, fails, it returns the events with the error.
-func (o *Operator) FindHolders(
-	ctx context.Context, erased ErasedIDs, findLetters func() (map[string][]identity.Key, error),
-) ([]Holder, error) {
+// erased. If the slower search for letters fails, it returns the events with the error.
+func (o *Operator) FindHolders(ctx context.Context, erased ErasedIDs, letters KnownLetters) ([]Holder, error) {
 	events, err := o.FindIDs(ctx, erased.IDs())
 	if err != nil {
 		return nil, err
@@ -43,8 +68,7 @@ func (o *Operator) FindHolders(
 		return nil, err
 	}
 
-	letters, err := findLetters()
-	if err != nil {
+	if err := o.AddLetters(ctx, letters, erased.IDs()); err != nil {
 		return holders, err
 	}
 
