@@ -265,7 +265,8 @@ func describeUnrecorded(
 // poison copy. It ignores errors, because the sentences only add to an answer.
 func describePoisoning(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry) []string {
 	unrecorded, _ := searchUnrecorded(ctx, ib, scope{consumer: ev.Consumer, source: ev.Source}, entries).Find(ctx, ev.ID)
-	sentences := convertAll(withResults(unrecorded), describeResults)
+	withResults := slices.DeleteFunc(unrecorded, func(e bridge.Unrecorded) bool { return !e.HasResults })
+	sentences := convertAll(withResults, describeResults)
 
 	dead := slices.DeleteFunc(slices.Clone(entries), func(e inbox.Entry) bool { return e.State != inbox.StateDead })
 	copied, _ := bridge.FindCopied(ctx, ib, keysOf(dead)...)

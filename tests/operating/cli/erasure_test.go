@@ -344,8 +344,32 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 
 		_, complaint := s.run(t, negative, "show", "e1", "--scan")
 		require.Contains(t, complaint, `"billing" has no record of "e1", but keeps results of Once under the key `+keyOf("e1"))
-		require.Contains(t, s.page(t, "event?id=e1"), "of <bdi>billing</bdi> has step results", keyOf("e1"))
+		require.Contains(t, s.page(t, "event?id=e1"), "of <bdi>billing</bdi> from <bdi>orders</bdi> has step results", keyOf("e1"))
 		require.Lacks(t, s.page(t, "event?id=e1&consumer=mailer"), "step results")
+	})
+
+	testdb.ForEach(t, withOnce, "finds the source in another consumer's record", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db) // without heartbeats
+		s.poison(t, "e1", "charge", "receipt")
+		newStation(t, db, fixture.Consumer("mailer")).process(t, "e1")
+
+		_, complaint := s.run(t, done, "show", "e1", "--scan")
+		require.Lacks(t, complaint, "results of Once") // nothing names the consumer
+		require.Contains(t, s.page(t, "event?id=e1&consumer=billing"), "has step results", keyOf("e1"))
+	})
+
+	testdb.ForEach(t, withOnce, "refuses an id that another failing event has", func(t *testing.T, db *testdb.DB) {
+		s, _ := startMiddlewareAlone(t, db, inbox.WithSource(func(msg *message.Message) string { return msg.Metadata.Get("from") }))
+		s.poison(t, "e1", "charge", "receipt")
+
+		refund := message.NewMessage("e1", nil)
+		refund.Metadata.Set("from", "refunds")
+		require.ErrorNames(t, fixture.Handle(s.ib, refund, func(context.Context) error { return errors.New("no account") }), "no account")
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "no account") })
+
+		_, complaint := s.run(t, usage, "erase", "e1", "--consumer=billing", "--yes")
+		require.Contains(t, complaint, "is ambiguous", `source "refunds"`)
+		require.Contains(t, s.dump(t), "receipt", "no account")
 	})
 }
 
@@ -364,6 +388,8 @@ func TestErasingAPoisonedEventWhoseNamesDoNotGiveItsKey(t *testing.T) {
 	}{
 		"long ids":          {ids: []string{long + "1", long + "2"}},
 		"an unprintable id": {ids: []string{"e\x011"}},
+		"a long consumer":   {ids: []string{"e1"}, options: []inbox.Option{fixture.Consumer(long)}},
+		"a long source":     {ids: []string{"e1"}, options: []inbox.Option{fixture.Source(long)}},
 		"an event time": {
 			ids:     []string{"e1"},
 			options: []inbox.Option{inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return created, true })},
