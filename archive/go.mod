@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20270109122738-dd89f90fa861
+	github.com/watermill-inbox/inbox v0.0.0-20270109144502-63bbda9742d7
 	go.uber.org/goleak v1.3.0
 	gocloud.dev v0.51.0
 )
