@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -60,14 +61,11 @@ func TestGatewayWithoutSystemSettingsIsRefused(t *testing.T) {
 func TestBatchingIsReported(t *testing.T) {
 	t.Parallel()
 
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 	s := newService(t, shop, "integer", inbox.WithBatching(8), inbox.WithLogger(logger))
 	require.Equal(t, "failures", deliver(t, s.ib.Middleware(s.charge), orders("e", 50)...), 0)
 	s.requireOnce(t, 50)
-
-	warnings := logger.Captured()[watermill.ErrorLogLevel]
-	require.Equal(t, "warnings", len(warnings), 1)
-	require.ErrorNames(t, warnings[0].Err, "WithBatching(8)")
+	logger.RequireOneWarning(t, "batching-with-shards", "Remove WithBatching")
 }
 
 func TestChangingShardKeyIsReported(t *testing.T) {
