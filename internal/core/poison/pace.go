@@ -67,8 +67,14 @@ func (f *filter) awaitPace(ctx context.Context, key messageKey) {
 // is closed although the process keeps running, or an error of the inbox that no poison queue takes. Spacing out each
 // message alone would not slow down a backlog of such messages.
 func (f *filter) pauseBeforeNack(d *Watched, err error) {
-	isPublisherClosed := errors.Is(err, publish.ErrClosed) && CanNack(d, d.msg)
-	if isPublisherClosed || (f.queue == nil && d.hasFailedInInbox()) {
+	if d.needsNackForClosedPublisher(err) || (f.queue == nil && d.hasFailedInInbox()) {
 		timing.Sleep(d, nackPause)
 	}
+}
+
+// needsNackForClosedPublisher reports whether a live, unanswered delivery has failed because a publisher is closed.
+func (d *Watched) needsNackForClosedPublisher(err error) bool {
+	isUnanswered := d.Err() == nil && !msgstate.IsNacked(d.msg)
+
+	return isUnanswered && errors.Is(err, publish.ErrClosed) && CanNack(d, d.msg)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
 func failUnlessGood(msg *message.Message) ([]*message.Message, error) {
@@ -97,6 +98,22 @@ func TestTheWaitLeavesAShortTimeoutItsTime(t *testing.T) {
 			if waited > 10*time.Millisecond {
 				t.Fatalf("waited for %s", waited)
 			}
+		}
+	})
+}
+
+func TestNoPauseFollowsAHandlersOwnNack(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		h := FailuresOnly(swallow, func(msg *message.Message) ([]*message.Message, error) {
+			msg.Nack()
+
+			return nil, publish.ErrClosed
+		})
+
+		if waited := timeOf(h, message.NewMessage("1", nil)); waited != 0 {
+			t.Errorf("waited for %s", waited)
 		}
 	})
 }
