@@ -17,16 +17,16 @@ func TestAnEventThatFailsInSeveralProcessesIsListedOnce(t *testing.T) {
 	got := failingEventsOf("billing", []inbox.Process{
 		{Failing: []inbox.FailingEvent{
 			other,
-			{Consumer: "billing", EventID: "e1", Failures: 2, FailingFor: time.Second, LastFailure: now, LastError: "new"},
+			{Key: inbox.Key{1}, Consumer: "billing", EventID: "e1", Failures: 2, FailingFor: time.Second, LastFailure: now, LastError: "new"},
 		}},
 		{Failing: []inbox.FailingEvent{
-			{Consumer: "billing", EventID: "e1", Failures: 3, FailingFor: time.Minute, LastFailure: now.Add(-time.Minute), Expected: true},
-			{Consumer: "mailer", EventID: "e1", Failures: 7},
+			{Key: inbox.Key{1}, Consumer: "billing", EventID: "e1", Failures: 3, FailingFor: time.Minute, LastFailure: now.Add(-time.Minute), Expected: true},
+			{Key: inbox.Key{3}, Consumer: "mailer", EventID: "e1", Failures: 7},
 		}},
 	})
 
 	want := []inbox.FailingEvent{
-		{Consumer: "billing", EventID: "e1", Failures: 5, FailingFor: 2 * time.Minute, LastFailure: now, LastError: "new", Expected: true},
+		{Key: inbox.Key{1}, Consumer: "billing", EventID: "e1", Failures: 5, FailingFor: 2 * time.Minute, LastFailure: now, LastError: "new", Expected: true},
 		other,
 	}
 	if !slices.Equal(got, want) {

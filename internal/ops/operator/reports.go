@@ -65,9 +65,11 @@ func (o *Operator) Report(ctx context.Context) (Report, error) {
 
 // report ignores the limits if countsAll is set, for decisions that a lower bound cannot make.
 func (o *Operator) report(ctx context.Context, countsAll bool) (r Report, err error) {
+	const unlimited = 1 << 30
+
 	leastOfQueue := maxCountedOfQueue
 	if countsAll {
-		leastOfQueue = 1 << 30
+		leastOfQueue = unlimited
 	}
 
 	if !o.db.HasShards() {

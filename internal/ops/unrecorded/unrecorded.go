@@ -34,7 +34,8 @@ type Search struct {
 func NewSearch(ctx context.Context, o *operator.Operator, consumer, source string, furtherSources []string) Search {
 	const brief = true
 
-	s := Search{o, make(map[string]bool), map[string]bool{"": true}, make(map[identity.Key]identity.Event)}
+	s := Search{operator: o, consumers: make(map[string]bool), sources: map[string]bool{"": true}}
+	s.failing = make(map[identity.Key]identity.Event)
 
 	snapshot, _ := heartbeat.Read(ctx, o.DB()) // a role that cannot read heartbeats may still look up events
 	for _, p := range snapshot.Processes() {
