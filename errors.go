@@ -31,8 +31,8 @@ var (
 	// middleware. It also matches two refusals that cannot be waived: a consumer that another service runs in the
 	// default table (shared-table), and a copy of the handled event that is published to its own topic (own-copy).
 	//
-	// It does not match [ErrNoEventID], [ErrTooOld], a statement after the handler's return, a misplaced [InTx], or a
-	// BeginTx with a stricter isolation level.
+	// It does not match [ErrNoEventID], [ErrTooOld], a statement after the handler's return, a misplaced [InTx], or an
+	// event's first BeginTx with a stricter isolation level.
 	//
 	// [refusals]: https://github.com/watermill-inbox/inbox/blob/main/docs/warnings.md#refusals
 	ErrRefused = advice.ErrRefused

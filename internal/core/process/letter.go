@@ -42,7 +42,8 @@ func returnAfterRefusal(ctx context.Context) msgstate.Return {
 	return poison.PresetRedelivers(ctx)
 }
 
-// keepRefused is called for a call that has failed with a refusal, or with a BeginTx that needs a stricter level.
+// keepRefused is called for a call that has failed with a refusal, or with a BeginTx that needs a stricter level. The
+// first such BeginTx is no refusal yet, but a subscriber that forgets gives the event no second call.
 func (p *Processor) keepRefused(c *Call, why error) {
 	if c.ownsMessage() && returnAfterRefusal(c.Context) != msgstate.Yes {
 		p.keepUnlessPoisoned(c.refused(why))

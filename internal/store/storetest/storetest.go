@@ -113,6 +113,9 @@ func (*Handler) NoteEarlyUnlock() {}
 // NoteSerializable does nothing.
 func (*Handler) NoteSerializable() {}
 
+// RefuseLevel returns nil.
+func (*Handler) RefuseLevel(string) error { return nil }
+
 // ErrRefused is the error of every refusal.
 var ErrRefused = errors.New("refused")
 
