@@ -18,17 +18,20 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-var latestCommandLine = sync.OnceValues(func() (string, error) {
+// beforeRefusedLetters is the last release that takes the letter of a refused event for a collision letter.
+const beforeRefusedLetters = "2cc5a5c3"
+
+var oldCommandLine = sync.OnceValues(func() (string, error) {
 	binary := filepath.Join(buildDir, "inbox")
 
-	return binary, released.Build(context.Background(), released.Latest, "tests/databases/upgrades/testdata/cli", binary)
+	return binary, released.Build(context.Background(), beforeRefusedLetters, "tests/databases/upgrades/testdata/cli", binary)
 })
 
-// requireAnswer runs the last release's command line. Its exit code 1 is a negative answer, and no failure.
+// requireAnswer runs that release's command line. Its exit code 1 is a negative answer, and no failure.
 func requireAnswer(t *testing.T, db *testdb.DB, command string, wantCode int, want string) {
 	t.Helper()
 
-	binary, err := latestCommandLine()
+	binary, err := oldCommandLine()
 	require.OK(t, err)
 
 	dsn := db.DSN
@@ -48,7 +51,7 @@ func requireAnswer(t *testing.T, db *testdb.DB, command string, wantCode int, wa
 func TestTheLetterOfARefusedEvent(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, publishingEngines, "is never run by the last release", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, publishingEngines, "is never run by an older release", func(t *testing.T, db *testdb.DB) {
 		s := fixture.New(t, db, fixture.Consumer("billing"), fixture.Source("orders"))
 		err := fixture.Handle(s.Inbox, message.NewMessage("e1", []byte("e1")), func(context.Context) error {
 			return s.Write(context.Background(), "billing e1")
@@ -56,7 +59,7 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		require.ErrorIs(t, err, inbox.ErrRefused)
 
 		letter := testdb.Dead(t, s.Inbox)[0]
-		old := startService(t, released.Latest, db)
+		old := startService(t, beforeRefusedLetters, db)
 
 		requireAnswer(t, db, "status", 0, "billing has 1 collision letter")
 		requireAnswer(t, db, "dead", 0, "publish it only under the SAME id")
