@@ -25,12 +25,13 @@ func TestAnEventThatAlwaysFailsDoesNotFloodTheDatabase(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		engine testdb.Engine
+		least  time.Duration
 		fail   func(*sql.DB, *message.Message) error
 	}{
-		"with an error": {testdb.SQLite, func(*sql.DB, *message.Message) error { return errors.New("malformed") }},
-		"with a panic":  {testdb.SQLite, func(*sql.DB, *message.Message) error { panic("malformed") }},
-		"with a nack":   {testdb.SQLite, func(_ *sql.DB, msg *message.Message) error { msg.Nack(); return nil }},
-		"in BeginTx":    {testdb.PGX, beginSerializable}, // SQLite grants every level
+		"with an error": {testdb.SQLite, 10 * time.Second, func(*sql.DB, *message.Message) error { return errors.New("malformed") }},
+		"with a panic":  {testdb.SQLite, 10 * time.Second, func(*sql.DB, *message.Message) error { panic("malformed") }},
+		"with a nack":   {testdb.SQLite, 10 * time.Second, func(_ *sql.DB, msg *message.Message) error { msg.Nack(); return nil }},
+		"in BeginTx":    {testdb.PGX, 90 * time.Minute, beginSerializable}, // a refusal; SQLite grants every level
 	} {
 		if c.engine.Dialect == inbox.Postgres && !servers.Included(t, "postgres") {
 			continue
@@ -66,8 +67,8 @@ func TestAnEventThatAlwaysFailsDoesNotFloodTheDatabase(t *testing.T) {
 
 				require.OK(t, channel.Publish("orders", message.NewMessage("e1", nil)))
 
-				took := require.Await(t, "the 100th call", hundredth).Sub(began)
-				require.Equal(t, "100 calls take over 10 s", took > 10*time.Second, true)
+				took := (<-hundredth).Sub(began)
+				require.Equal(t, "100 calls take over "+c.least.String(), took > c.least, true)
 			})
 		})
 	}

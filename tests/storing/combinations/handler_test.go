@@ -27,6 +27,7 @@ const (
 	loop       action = "loop"     // times out, repeats the query until an error is a cancellation, and returns a bare cancellation
 	tolerate   action = "tolerate" // continues after a statement that it has cancelled, which fails the attempt
 	refuse     action = "refuse"   // writes without the context
+	stricter   action = "stricter" // asks BeginTx for SERIALIZABLE, and ignores the error
 	hang       action = "hang"     // ignores its context, and writes after its timeout
 	outlast    action = "outlast"  // writes after the end of its context
 	giveUp     action = "give up"  // returns nil at the end of its context
@@ -246,6 +247,12 @@ func (s *service) perform(ctx context.Context, a action) error {
 		return nil
 	case refuse:
 		return s.insert(context.Background(), s.Inbox.DB(), forbiddenEffect)
+	case stricter:
+		if tx, err := s.Inbox.DB().BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelSerializable}); err == nil {
+			return tx.Commit()
+		}
+
+		return nil
 	case fail:
 		return errScripted
 	case panics:

@@ -280,6 +280,10 @@ func (h history) handleElsewhere(i int) {
 
 func (h history) randomAction() action {
 	if h.model.has(refusals) && h.oneIn(3) {
+		if h.service.Engine.Dialect == inbox.Postgres { // SQLite grants every level, and MySQL's handler may have adapted
+			return h.pick(refuse, refuse, stricter)
+		}
+
 		return refuse
 	}
 

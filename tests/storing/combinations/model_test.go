@@ -136,7 +136,7 @@ func (m *model) handleAtOnce(e *event, copies int) {
 	default:
 		e.callProvider()
 
-		if e.action == refuse && e.refused != erasedLetter {
+		if (e.action == refuse || e.action == stricter) && e.refused != erasedLetter {
 			e.refused, e.want.KeptRefusal = linkedLetter, true
 		}
 

@@ -130,7 +130,7 @@ func (s *service) requireErased(t *testing.T, id string) {
 }
 
 // expectedFailures are the names of the failures that scripts and deliveries cause.
-var expectedFailures = []string{"dead-letter", "blocking-dead-letter", "handler-timed-out", "unpublished-outputs", "acked-unpublished", "resend-failed"}
+var expectedFailures = []string{"dead-letter", "blocking-dead-letter", "handler-timed-out", "unpublished-outputs", "acked-unpublished", "resend-failed", "stricter-level"}
 
 // checkWarnings fails unless the log has the warnings of the features, and no others.
 func (s *service) checkWarnings(t *testing.T) {
