@@ -3,8 +3,11 @@ package advice
 // Notices.
 var (
 	RepeatedHandler = notice("repeated-handler",
-		"Inbox repeats a handler with other settings, which repeats its remote calls",
+		"Inbox repeats a handler, which repeats its remote calls",
 		"Give each remote call an idempotency key, or make the call in inbox.Once.")
+	RecalledLevel = notice("recalled-level",
+		"Inbox runs a handler at READ COMMITTED, which an earlier process has needed",
+		"If the handler now needs another level, set that level with WithConsumerTxOptions.")
 	SkippedDuplicates = notice("skipped-duplicates",
 		"Inbox skips events that the consumer has already received",
 		"If you are replaying events on purpose, first forget them with `inbox forget`.")

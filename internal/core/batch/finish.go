@@ -22,6 +22,10 @@ func (r *batch) finish(err error) {
 			"events": len(r.Members), "err": err.Error(),
 		})
 		b.p.DB.Settings.Logger.Debug("Inbox is retrying the events of a batch individually", fields)
+
+		for _, m := range r.Members {
+			m.NoteRepeat(err)
+		}
 	}
 
 	b.mu.Lock()

@@ -73,7 +73,7 @@ func (a *AutoJoin) logOnce(caller bypass.Caller) {
 
 	site := bypass.CallSite()
 	if _, isLogged := a.sites.LoadOrStore(site, true); !isLogged {
-		fields := caller.Event.LogFields().Add(watermill.LogFields{"call_site": site})
+		fields := caller.Event.Identity().LogFields().Add(watermill.LogFields{"call_site": site})
 		a.Logger.Info("Inbox joined a call without the handler's context to the handler's transaction", fields)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/lesson"
 )
 
@@ -37,6 +38,10 @@ func (p *Processor) recallLesson(c *Call) {
 		defer cancel()
 
 		err = c.consumer.isolation.PreferReadCommitted(querying, p.DB)
+	}
+
+	if c.consumer.isolation.Level() == sql.LevelReadCommitted {
+		p.Advice.NoteOnce(advice.RecalledLevel, c.Event.Event, "")
 	}
 
 	c.consumer.saved.Store(new(c.consumer.lesson()))

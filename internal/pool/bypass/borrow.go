@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ThreeDotsLabs/watermill"
-
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/store/gate"
 )
@@ -92,7 +91,7 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 	}
 }
 
-// giveWay makes the inbox repeat the handler. It logs no warning, because correct code can need a second connection
+// giveWay makes the inbox repeat the handler. It logs only a notice, because correct code can need a second connection
 // too.
 func (s *Statement) giveWay(size int) error {
 	site := CallSite()
@@ -100,10 +99,7 @@ func (s *Statement) giveWay(size int) error {
 		"of the pool of %d", site, size)
 
 	s.Session.GiveWay(err)
-
-	fields := s.Event.LogFields().Add(watermill.LogFields{"call_site": site})
-	s.DB.Settings.Logger.Info("Inbox repeats a handler that got no second connection, and runs fewer handlers",
-		fields.Add(watermill.LogFields{"fix": "Pass msg.Context() to the statement, or enlarge the pool."}))
+	s.Advice.NoteOnce(advice.RepeatedHandler, s.Event.Identity(), "the statement at "+site+" got no second connection")
 
 	return err
 }

@@ -228,7 +228,9 @@ func TestSharedPool(t *testing.T) {
 			return cmp.Or(s.read(dropped), s.raise(ctx))
 		})...))
 		require.Equal(t, "increments", s.count(t), 2)
-		require.Equal(t, "logged repetitions", s.Log.Count("no second connection"), int(calls.Load())-2)
+		require.Equal(t, "a handler was repeated", calls.Load() > 2, true)
+		require.Equal(t, "notices", s.Log.Count("repeated-handler"), 1)
+		require.Equal(t, "lines with the cause", s.Log.Count("no second connection"), 1)
 		s.Log.RequireWarnings(t)
 	})
 

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/watermill-inbox/inbox"
@@ -72,4 +75,71 @@ func TestTheHandlersErrorNamesTheCause(t *testing.T) {
 		})
 		require.ErrorNames(t, first, "cannot continue, because "+causes[db.Engine.Dialect])
 	})
+}
+
+// Two instances update two rows in opposite orders.
+func TestARepeatAfterADeadlockIsLogged(t *testing.T) {
+	t.Parallel()
+
+	onEachServer(t, func(t *testing.T, db *testdb.DB) {
+		accounts := db.Table("accounts")
+		db.Exec(t, "CREATE TABLE "+accounts+" (id INT PRIMARY KEY, n INT)")
+		db.Exec(t, "INSERT INTO "+accounts+" VALUES (0, 0), (1, 0)")
+
+		var calls atomic.Int32
+
+		instances, bothHaveLocked := []instance{start(t, db), start(t, db)}, make(chan struct{})
+
+		require.OK(t, running.Concurrently(len(instances), func(i int) error {
+			raise := func(ctx context.Context, id int) error {
+				_, err := instances[i].Inbox.DB().ExecContext(ctx, fmt.Sprint("UPDATE ", accounts, " SET n = n + 1 WHERE id = ", id))
+
+				return err
+			}
+
+			return instances[i].Handle(fmt.Sprint("e", i), func(ctx context.Context) error {
+				err := raise(ctx, i)
+				if calls.Add(1) == 2 {
+					close(bothHaveLocked)
+				}
+
+				<-bothHaveLocked
+
+				return cmp.Or(err, raise(ctx, 1-i))
+			})
+		}))
+
+		count := func(text string) int { return instances[0].Log.Count(text) + instances[1].Log.Count(text) }
+
+		require.Equal(t, "the sum", db.Int(t, "SELECT sum(n) FROM "+accounts), 4)
+		require.Equal(t, "calls", calls.Load(), 3)
+		require.Equal(t, "notices, and lines with the cause", []int{count("repeated-handler"), count("a deadlock")}, []int{1, 1})
+	})
+}
+
+func TestARepeatAfterASerializationFailureIsLogged(t *testing.T) {
+	t.Parallel()
+
+	for _, batch := range []int{1, 4} {
+		testdb.ForEach(t, testdb.Postgres, fmt.Sprint("with batches of ", batch), func(t *testing.T, db *testdb.DB) {
+			s, ids := start(t, db, inbox.WithBatching(batch)), running.Numbered("e%d", 8)
+
+			var failed sync.Map
+
+			require.OK(t, running.Concurrently(len(ids), func(i int) error {
+				return s.Handle(ids[i], func(ctx context.Context) error {
+					if _, hasFailed := failed.LoadOrStore(i, true); hasFailed {
+						return s.Write(ctx, ids[i])
+					}
+
+					_, err := s.Inbox.DB().ExecContext(ctx, "DO $$ BEGIN RAISE SQLSTATE '40001'; END $$")
+
+					return err
+				})
+			}))
+
+			db.RequireOnce(t, ids...)
+			require.Equal(t, "notices", s.Log.Count("a serialization failure"), 1)
+		})
+	}
 }

@@ -70,6 +70,27 @@ func TestSerializableEndsTheLesson(t *testing.T) {
 	})
 }
 
+func TestARecalledLevelIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+
+	onMySQL(t, func(t *testing.T, db *testdb.DB) {
+		first := start(t, db)
+		first.calls(t, learner)
+		require.Equal(t, "notices of the process that has learned", first.Log.Count("recalled-level"), 0)
+
+		second := start(t, db)
+		second.calls(t, observer)
+		second.calls(t, observer)
+		require.Equal(t, "notices of the next process", second.Log.Count("recalled-level"), 1)
+		second.Log.RequireWarnings(t)
+
+		overriding := start(t, db, inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelRepeatableRead}))
+		overriding.calls(t, observer)
+		require.Equal(t, "notices with the option", overriding.Log.Count("recalled-level"), 0)
+		require.Equal(t, "stable views with the option", db.Effects(t)["stable"], 1)
+	})
+}
+
 func TestALevelThatIsSetWins(t *testing.T) {
 	t.Parallel()
 
