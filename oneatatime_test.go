@@ -321,6 +321,58 @@ func TestAHungHandlerBehindOneAtATimeDoesNotBlockTheShutdown(t *testing.T) {
 	}
 }
 
+// The service closes the Pub/Sub itself, so neither the router's context nor the decorator's Close reports the shutdown.
+func TestAHungHandlerBehindOneAtATimeDoesNotOutlastItsPubSub(t *testing.T) {
+	t.Parallel()
+
+	const closeTimeout = 30 * time.Second // Watermill's default
+
+	inMemory := func(ids ...string) (message.Subscriber, func()) {
+		orders := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+		check(orders.Publish("orders", prefetch(ids...).messages...))
+
+		return orders, func() { check(orders.Close()) }
+	}
+
+	for name, connect := range map[string]func() (sub message.Subscriber, closeIt func()){
+		"a GoChannel":                func() (message.Subscriber, func()) { return inMemory("a") },
+		"a GoChannel with a backlog": func() (message.Subscriber, func()) { return inMemory("a", "b", "c") },
+		"a broker": func() (message.Subscriber, func()) {
+			queue := make(chan *message.Message, 1)
+			queue <- message.NewMessage("a", nil)
+
+			return queued{messages: queue}, func() { close(queue) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			synctest.Test(t, func(t *testing.T) {
+				orders, closeOrders := connect()
+
+				router := newSerialRouter()
+				router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+					<-t.Context().Done()
+
+					return nil
+				})
+				time.AfterFunc(time.Minute, closeOrders)
+
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+
+				began := time.Now()
+
+				check(router.Run(ctx))
+
+				if took, want := time.Since(began)-time.Minute, 15*time.Second+closeTimeout; took != want {
+					t.Errorf("the shutdown has taken %v, want %v", took, want)
+				}
+			})
+		})
+	}
+}
+
 func TestClosingOneAtATimeEndsItsWait(t *testing.T) {
 	t.Parallel()
 
