@@ -8,12 +8,14 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	stduuid "uuid"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -137,6 +139,77 @@ func TestPgxScansItsOwnTypes(t *testing.T) {
 			want := s.DB.QueryRowContext(t.Context(), query).Scan(dest)
 			got := s.joined.QueryRowContext(t.Context(), query).Scan(dest)
 			require.Equal(t, query, fmt.Sprint(got), fmt.Sprint(want))
+		}
+	})
+}
+
+// database/sql fills a UUID, although it is an array.
+func TestAColumnScansIntoGosUUID(t *testing.T) {
+	t.Parallel()
+
+	want := stduuid.MustParse("0198c5a1-7b3e-7c11-8000-000000000001")
+	text := "'" + want.String() + "'"
+
+	for kind, column := range map[string]string{
+		"uuid":          text + "::uuid",
+		"text":          text + "::text",
+		"varchar":       text + "::varchar",
+		"bytea":         "uuid_send(" + text + ")",
+		"text in bytea": text + "::bytea",
+	} {
+		on(t, testdb.Postgres, "from "+kind, func(t *testing.T, s *service) {
+			query := fmt.Sprintf("SELECT %s, %[1]s, %[1]s, NULLIF(%[1]s, %[1]s)", column)
+
+			stmt, err := s.joined.PrepareContext(t.Context(), query)
+			require.OK(t, err)
+
+			defer stmt.Close()
+
+			scan := func(row *sql.Row) error {
+				var (
+					plain    stduuid.UUID
+					pointer  *stduuid.UUID
+					nullable sql.Null[stduuid.UUID]
+					missing  = new(want)
+				)
+
+				if err := row.Scan(&plain, &pointer, &nullable, &missing); err != nil {
+					return err
+				}
+
+				if plain != want || *pointer != want || nullable.V != want || missing != nil {
+					return fmt.Errorf("got %v, %v, %v and %v", plain, pointer, nullable, missing)
+				}
+
+				return nil
+			}
+
+			scanBoth := func(ctx context.Context) error {
+				return errors.Join(scan(s.joined.QueryRowContext(ctx, query)), scan(stmt.QueryRowContext(ctx)))
+			}
+
+			require.OK(t, scanBoth(t.Context()))
+			require.OK(t, s.handle(t, scanBoth))
+		})
+	}
+
+	withPgxPool(t, "through pgxinbox as on its pool", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
+		plain := openPgxPool(t, s.DSN)
+
+		for _, kind := range []string{"uuid", "text", "varchar", "bytea"} {
+			var onPlain, inHandler stduuid.UUID
+
+			query := "SELECT " + text + "::" + kind
+			plainErr := plain.QueryRow(t.Context(), query).Scan(&onPlain)
+
+			var handlerErr error
+
+			require.OK(t, s.handle(t, func(ctx context.Context) error {
+				handlerErr = pool.QueryRow(ctx, query).Scan(&inHandler)
+
+				return nil
+			}))
+			require.Equal(t, kind, fmt.Sprint(inHandler, handlerErr), fmt.Sprint(onPlain, plainErr))
 		}
 	})
 }
