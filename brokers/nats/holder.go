@@ -122,10 +122,13 @@ func classifyUpdateError(err error) error {
 	refusal := new(nats.APIError) // stays zero unless the server has answered
 	errors.As(err, &refusal)
 
+	// NATS 2.9 updates no consumer that has a start time. Its code covers any failed update, so only the text tells.
+	hasStartTime := refusal.Description == "start time can not be updated"
+
 	switch {
 	case refusal.ErrorCode == nats.JSErrCodeConsumerNameExists, refusal.ErrorCode == codeConsumerDoesNotExist:
 		return errContested
-	case refusal.Code == http.StatusBadRequest, errors.Is(err, nats.ErrPermissionViolation):
+	case refusal.Code == http.StatusBadRequest, errors.Is(err, nats.ErrPermissionViolation), hasStartTime:
 		return fmt.Errorf("%w: %w", errUpdateRefused, err)
 	default:
 		return err

@@ -1,7 +1,9 @@
 package natspreset_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
@@ -13,8 +15,8 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
-// runWatermill lets Watermill's subscriber handle 20 events as the durable "billing", and leaves it running.
-func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscriber {
+// newWatermill returns Watermill's subscriber for the durable "billing".
+func (s *scene) newWatermill(opts ...natsgo.SubOpt) *wmnats.Subscriber {
 	s.t.Helper()
 
 	old, err := wmnats.NewSubscriber(wmnats.SubscriberConfig{
@@ -23,6 +25,15 @@ func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscr
 	}, nil)
 	require.OK(s.t, err)
 	s.t.Cleanup(func() { _ = old.Close() })
+
+	return old
+}
+
+// runWatermill lets Watermill's subscriber handle 20 events as the durable "billing", and leaves it running.
+func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscriber {
+	s.t.Helper()
+
+	old := s.newWatermill(opts...)
 
 	messages, err := old.Subscribe(s.t.Context(), topic)
 	require.OK(s.t, err)
@@ -163,6 +174,60 @@ func TestARollingDeployFromWatermillNeitherRepeatsNorLosesEvents(t *testing.T) {
 			s.start().handle("after a restart")
 		})
 	}
+}
+
+// NATS 2.9 updates no consumer that has a start time.
+func TestAConsumerWithAStartTimeIsRead(t *testing.T) {
+	t.Parallel()
+
+	requireWarningOnlyOn29 := func(s *scene, v *presetSubscriber) {
+		if strings.HasPrefix(s.conn.ConnectedServerVersion(), "2.9.") {
+			v.awaitLog(watermill.ErrorLogLevel, "nats-shared-order")
+		} else {
+			v.requireNoErrors()
+		}
+	}
+
+	t.Run("after the takeover of a DeliverNew durable on an empty stream", func(t *testing.T) {
+		t.Parallel()
+
+		s := withStream(t, natsgo.StreamConfig{})
+		old := s.newWatermill(natsgo.DeliverNew())
+		clients.Subscribe(t, old, s.topic)
+
+		first := s.start(oneKey)
+		require.OK(t, old.Close())
+		require.Eventually(t, "the successor exists", func() bool {
+			info, err := s.js.ConsumerInfo(s.stream, "billing")
+
+			return err == nil && info.Config.OptStartTime != nil
+		})
+
+		s.publish("e1", "e2", "e3")
+		first.handle("e1", "e2", "e3")
+		requireWarningOnlyOn29(s, first)
+		s.awaitAcks("billing")
+		require.OK(t, first.Close())
+
+		s.publish("after a restart")
+		s.start(oneKey).handle("after a restart")
+	})
+
+	t.Run("if an operator has created it", func(t *testing.T) {
+		t.Parallel()
+
+		s := withStream(t, natsgo.StreamConfig{})
+		s.createConsumer(natsgo.ConsumerConfig{
+			Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
+			DeliverPolicy: natsgo.DeliverByStartTimePolicy, OptStartTime: new(time.Now().Add(-time.Hour)),
+			AckPolicy: natsgo.AckExplicitPolicy,
+		})
+		s.publish("e1", "e2", "e3")
+
+		v := s.start(oneKey)
+		v.handle("e1", "e2", "e3")
+		requireWarningOnlyOn29(s, v)
+	})
 }
 
 // These streams remove messages that no consumer waits for, or refuse a second consumer of a subject.
