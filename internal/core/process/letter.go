@@ -19,6 +19,10 @@ import (
 //	is refused in its handler's call     unless it is certain to come again
 //	lacks an id, or waits in a pause     only if it is known to be at risk, because such messages come by the thousand
 
+// generatedIDKey marks the message of a letter whose id the inbox has generated. The topic's other consumers have other
+// ids for that message, so the recipe in docs/refused-events.md does not publish it again.
+const generatedIDKey = "_inbox_generated_id"
+
 // Refused is a message whose letter is to be stored.
 type Refused struct {
 	Context   context.Context
@@ -88,6 +92,7 @@ func (c *Call) refused(why error) Refused {
 
 	if msgstate.DeliveryID(c.Message) == c.Event.ID { // otherwise each republished copy would get another id
 		r.Delivered.UUID = c.Event.ID
+		r.Delivered.Metadata.Set(generatedIDKey, "true")
 	}
 
 	return r

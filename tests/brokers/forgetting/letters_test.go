@@ -360,6 +360,16 @@ func TestTheRecipesNeverDoubleAnEvent(t *testing.T) {
 		require.Equal(t, "letters", len(testdb.Dead(t, fixed.Inbox)), 0)
 	})
 
+	testdb.ForEach(t, testdb.Servers, "if a second handler has handled a message with a generated id", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, onCoreNATS)
+		s.router.AddConsumerHandler("shipping", s.topic, s.sub, func(msg *message.Message) error { return s.Write(msg.Context(), "shipping") })
+		s.start(t, s.chargeStrictly)
+		s.publish(t, "")
+
+		require.ErrorNames(t, republish(t.Context(), s.Inbox, s.pub, s.awaitLetters(t, 1)[0].Key), "use deliver")
+		db.RequireOnce(t, "shipping")
+	})
+
 	testdb.ForEach(t, testdb.Servers, "if two handlers have the producer's id on core NATS", func(t *testing.T, db *testdb.DB) {
 		broken := newService(t, db, onCoreNATS)
 		stop := broken.startWithShipping(t, broken.chargeStrictly)
@@ -542,13 +552,10 @@ func TestAMessageWithoutAnID(t *testing.T) {
 		stop()
 
 		fixed := newService(t, db, onCoreNATS)
-		fixed.topic = broken.topic
-		returned := fixed.countReturns()
-		fixed.start(t, func(msg *message.Message) error { return fixed.Write(msg.Context(), "a") })
+		record := func(msg *message.Message) error { return fixed.Write(msg.Context(), "a") }
 
-		require.OK(t, republish(t.Context(), fixed.Inbox, fixed.pub, letter.Key))
-		require.OK(t, republish(t.Context(), fixed.Inbox, fixed.pub, letter.Key))
-		require.Eventually(t, "both copies", func() bool { return returned.Load() == 2 })
+		require.OK(t, deliver(t.Context(), letter, "billing", record, fixed.Inbox.Middleware))
+		require.OK(t, deliver(t.Context(), letter, "billing", record, fixed.Inbox.Middleware))
 		db.RequireOnce(t, "a")
 	})
 
