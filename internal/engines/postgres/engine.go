@@ -116,3 +116,17 @@ func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings
 		WHERE name IN ('lock_timeout', 'statement_timeout', 'transaction_timeout')`)
 }
+
+// SessionSettings compares time zones by their offsets in winter and summer, and search paths by their existing schemas.
+// It leaves out an empty path, which the scripts of pg_dump leave behind and no service needs.
+func (Engine) SessionSettings() []string {
+	return []string{
+		`SELECT to_char(timestamptz '2026-01-01Z', 'OF') || to_char(timestamptz '2026-07-01Z', 'OF'),
+			CASE WHEN setting <> reset_val THEN 'timezone=' || replace(setting, '+', '%2B') END
+		FROM pg_catalog.pg_settings WHERE name = 'TimeZone'`,
+		`SELECT schemas, CASE WHEN setting <> reset_val THEN 'search_path=' || schemas END
+		FROM pg_catalog.pg_settings, (SELECT string_agg(quote_ident(s), ',') AS schemas FROM unnest(current_schemas(false)) AS s) AS p
+		WHERE name = 'search_path'`,
+		`SELECT current_user::text, 'role=' || nullif(current_setting('role'), 'none')`,
+	}
+}
