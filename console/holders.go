@@ -61,7 +61,8 @@ func (c *console) holders(ctx context.Context, query url.Values) holderList {
 	}
 
 	// A letter that was edited and handled still has its original message.
-	letters, lettersErr := bridge.FindCollisions(ctx, c.ib, keys...)
+	reach, lettersErr := bridge.ReachOf(ctx, c.ib, keys...)
+	letters := reach.Letters
 
 	found, err := c.entriesByKey(ctx, append(keys, letters[:min(len(letters), maxHolders)]...)...)
 	found = slices.DeleteFunc(found, isErased)

@@ -29,7 +29,8 @@ const (
 	CurrentIdentity Relation = " (current identity)"
 	// FormerIdentity leads from the current key to the placeholder, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
-	// Collision leads to the dead letter of a duplicate with another payload, see inbox.Inbox.RequeueCollisions.
+	// Collision leads to a letter: that of a duplicate with another payload, or that of a refused event. Such a link
+	// outlasts its event's record for as long as the letter is on record, see [LetterLinks].
 	Collision Relation = " (collision)"
 	// PoisonCopy leads to the record that keeps a dead letter's copy until it is published, see inbox.WithPoisonQueue.
 	PoisonCopy Relation = " (poison copy)"
@@ -39,6 +40,9 @@ const (
 // stored data, and the prefix alone marks a link, whatever its relation. The tab keeps the names apart from the
 // printable names of handlers' steps.
 const LinkPrefix = "\tsame event as "
+
+// LetterLinks is a pattern of LIKE for the names of the links to letters. It has no quotes.
+const LetterLinks = LinkPrefix + "%" + string(Collision)
 
 func (l Link) stepName() string { return LinkPrefix + l.To.Hex() + string(l.Relation) }
 
@@ -59,6 +63,16 @@ func (s Step) Link() (l Link, ok bool) {
 // KeepLink records a link. It can be repeated.
 func (tx *Tx) KeepLink(ctx context.Context, from identity.Key, l Link) error {
 	return tx.db.Ledger.KeepStep(ctx, tx, from, l.stepName(), l.To[:])
+}
+
+// LinkLetter records the link from an event, which need not be on record, to its letter. It can be repeated.
+func (tx *Tx) LinkLetter(ctx context.Context, from Event, letter identity.Key) error {
+	l := Link{letter, Collision}
+	if from.ShardKey == nil {
+		return tx.KeepLink(ctx, from.Key, l)
+	}
+
+	return tx.db.cluster.sharder.KeepStepOf(ctx, tx, from, Step{l.stepName(), letter[:]})
 }
 
 // ReadLinks returns the links from a key.

@@ -34,6 +34,10 @@ type Sharder interface {
 	LocateKeys(ctx context.Context, conn Connection, keys []ShardKey) ([]string, error)
 	// LatestKeys returns the keys of the events that a pinned transaction's shard has processed last.
 	LatestKeys(ctx context.Context, tx *Tx, limit int) ([]identity.Key, error)
+	// ShardKeyOf returns the shard key of a record on a pinned transaction's shard.
+	ShardKeyOf(ctx context.Context, tx *Tx, key identity.Key) (ShardKey, error)
+	// KeepStepOf is [Ledger.KeepStep] for an event that may have no record from which to take the shard key.
+	KeepStepOf(ctx context.Context, tx *Tx, event Event, step Step) error
 }
 
 var (
@@ -53,6 +57,15 @@ func (db *DB) HomeKey() ShardKey {
 	}
 
 	return db.cluster.sharder.HomeKey()
+}
+
+// ShardKeyOf returns the shard key of a record on a pinned transaction's shard, or nil without sharding.
+func (tx *Tx) ShardKeyOf(ctx context.Context, key identity.Key) (ShardKey, error) {
+	if !tx.db.IsSharded() {
+		return nil, nil
+	}
+
+	return tx.db.cluster.sharder.ShardKeyOf(ctx, tx, key)
 }
 
 // HasShards reports whether db is a sharded inbox as a whole, as opposed to one shard or an inbox without sharding.

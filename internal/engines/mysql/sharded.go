@@ -200,6 +200,19 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 		routedArgs(tx, step, result, key[:])...)
 }
 
+// KeepStepOf keeps the first result of a step, with the event's own shard key.
+func (e Sharded) KeepStepOf(ctx context.Context, tx *store.Tx, event store.Event, step store.Step) error {
+	return e.insertStep(ctx, tx, step.Result, `INSERT INTO {steps} (step, result, "key", shard_key) VALUES (?, ?, ?, ?)`,
+		withShardKey(event.ShardKey, step.Name, step.Result, event.Key[:])...)
+}
+
+// ShardKeyOf returns the shard key of a record.
+func (e Sharded) ShardKeyOf(ctx context.Context, tx *store.Tx, key identity.Key) (store.ShardKey, error) {
+	shardKeys, err := store.ByKey(ctx, tx, e.scanShardKey, `SELECT l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`, key[:])
+
+	return shardKeys[key], err
+}
+
 // Fetch leases due messages as [Engine.Fetch] does, and also reads their shard keys.
 func (e Sharded) Fetch(
 	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,

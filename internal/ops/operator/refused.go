@@ -72,6 +72,10 @@ func (o *Operator) findNeedless(ctx context.Context, keys []identity.Key) ([]ide
 		}
 
 		for _, e := range recorded {
+			if !e.IsStored && e.ProcessedAt.IsZero() { // nothing but the letter has the event, as during its erasure
+				continue
+			}
+
 			for _, letter := range lettersOf[e.Key] {
 				isSame, err := o.haveSamePayload(ctx, tx, e.Key, letter)
 				if err != nil {
@@ -86,6 +90,40 @@ func (o *Operator) findNeedless(ctx context.Context, keys []identity.Key) ([]ide
 
 		return needless, nil
 	})
+}
+
+// recordRefused records a refused event as unprocessed, with the fingerprint and on the shard of its letter. It reports
+// whether the record is new. If a handler has the event, the error is a lock timeout or [store.ErrInFlight].
+func (o *Operator) recordRefused(ctx context.Context, r refusal) (isNew bool, err error) {
+	record := func(tx *store.Tx) error {
+		found, err := o.db.Ledger.Processed(ctx, tx, []identity.Key{r.letter, r.event.Key})
+		letter, isLettersShard := found[r.letter]
+		_, isRecorded := found[r.event.Key]
+
+		if err != nil || !isLettersShard || isRecorded {
+			return err
+		}
+
+		r.event.Fingerprint = letter.Fingerprint
+
+		r.event.ShardKey, err = tx.ShardKeyOf(ctx, r.letter)
+		if err != nil {
+			return err
+		}
+
+		fresh, err := o.db.Ledger.StoreEvents(ctx, tx, []store.Event{r.event})
+		isNew = fresh[r.event.Key]
+
+		if err == nil && !isNew { // a handler has just committed, perhaps another payload
+			return store.ErrInFlight
+		}
+
+		return err
+	}
+
+	err = o.db.EachShard(ctx, func(shard *store.DB) error { return shard.Write(ctx, record) })
+
+	return isNew && err == nil, err
 }
 
 // haveSamePayload compares the fingerprints of two records. An unknown fingerprint matches, as it does for a duplicate.
