@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -321,6 +322,32 @@ func TestAHungHandlerBehindOneAtATimeDoesNotBlockTheShutdown(t *testing.T) {
 	}
 }
 
+func TestABacklogBehindASlowHandlerOutlastsItsGoChannel(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		orders := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+		check(orders.Publish("orders", prefetch("a", "b", "c", "d").messages...))
+
+		var calls atomic.Int32
+
+		router := newSerialRouter()
+		router.AddConsumerHandler("billing", "orders", orders, func(*message.Message) error {
+			if calls.Add(1) == 1 {
+				time.Sleep(20 * time.Second)
+			}
+
+			return nil
+		})
+		time.AfterFunc(time.Second, func() { check(orders.Close()) })
+		check(router.Run(t.Context()))
+
+		if got := calls.Load(); got != 4 {
+			t.Errorf("%d events were handled, want 4", got)
+		}
+	})
+}
+
 // The service closes the Pub/Sub itself, so neither the router's context nor the decorator's Close reports the shutdown.
 func TestAHungHandlerBehindOneAtATimeDoesNotOutlastItsPubSub(t *testing.T) {
 	t.Parallel()
@@ -365,7 +392,12 @@ func TestAHungHandlerBehindOneAtATimeDoesNotOutlastItsPubSub(t *testing.T) {
 
 				check(router.Run(ctx))
 
-				if took, want := time.Since(began)-time.Minute, 15*time.Second+closeTimeout; took != want {
+				want := 15*time.Second + closeTimeout
+				if name == "a GoChannel with a backlog" {
+					want += 30 * time.Second // the backlog's time
+				}
+
+				if took := time.Since(began) - time.Minute; took != want {
 					t.Errorf("the shutdown has taken %v, want %v", took, want)
 				}
 			})
