@@ -193,6 +193,25 @@ func TestAColumnScansIntoGosUUID(t *testing.T) {
 		})
 	}
 
+	on(t, []testdb.Engine{testdb.PGX}, "from JSON in a loop that writes", func(t *testing.T, s *service) {
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			rows, err := s.joined.QueryContext(ctx, "SELECT to_jsonb("+text+"::text) FROM generate_series(1, 3)")
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+
+			for rows.Next() {
+				var got stduuid.UUID
+				if err := errors.Join(rows.Scan(&got), s.WriteEffect(ctx, s.joined, "row")); err != nil || got != want {
+					return fmt.Errorf("got %v: %w", got, err)
+				}
+			}
+
+			return rows.Err()
+		}))
+	})
+
 	withPgxPool(t, "through pgxinbox as on its pool", func(t *testing.T, s *service, pool *pgxinbox.Pool) {
 		plain := openPgxPool(t, s.DSN)
 
