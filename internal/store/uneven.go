@@ -47,6 +47,8 @@ func (db *DB) compareSessions(waiting context.Context, queries []string) (parame
 	}
 	defer first.Close()
 
+	isOnly := db.Pool.Stats().OpenConnections == 1 // otherwise the second connection may be one that the service relies on
+
 	chosen := db.readSettings(first, queries)
 	if !slices.ContainsFunc(chosen, func(s sessionSetting) bool { return s.parameter.Valid }) {
 		return nil
@@ -68,7 +70,7 @@ func (db *DB) compareSessions(waiting context.Context, queries []string) (parame
 		}
 	}
 
-	if isOther := wasHeld || len(parameters) > 0; isOther {
+	if isOther := wasHeld || len(parameters) > 0; isOnly && isOther {
 		db.discard(second) // or the pool would hand it out before the configured connection
 	}
 

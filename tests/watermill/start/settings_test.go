@@ -290,6 +290,20 @@ func TestTheComparisonOfSettings(t *testing.T) {
 		})
 	}
 
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "keeps a lock on the pool while several routers start", func(t *testing.T, db *testdb.DB) {
+		for n := range 30 {
+			pool, _ := openPool(t, db, db.DSN)
+			pool.SetMaxIdleConns(20)
+
+			ib, lock := fixture.New(t, pool).Inbox, fmt.Sprint(db.Schema, "_", n)
+			pool.Int(t, "SELECT GET_LOCK('"+lock+"', 0)")
+
+			require.OK(t, running.Concurrently(3, func(int) error { return ib.Plugin(running.NewRouter(t)) }))
+			require.Equal(t, "the lock is free", db.Int(t, "SELECT IS_FREE_LOCK('"+lock+"')"), 0)
+			require.OK(t, pool.Close())
+		}
+	})
+
 	testdb.ForEach(t, testdb.All, "holds up no request, and waits 2 s for a connection", func(t *testing.T, db *testdb.DB) {
 		set := anySetting(db)
 		pool, c := openPool(t, db, db.DSN)
