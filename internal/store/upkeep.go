@@ -37,10 +37,11 @@ type Upkeep interface {
 	ScanExpiredByTime(
 		ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int,
 	) ([]Position, error)
-	// Purge deletes the expired events among keys with all their data, and returns their number.
+	// Purge deletes the expired events among keys with all their data, and returns their number. It keeps the links to
+	// letters that are on record, by which an erasure finds these letters.
 	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
 	// PurgeSteps deletes up to limit steps (see [Step]) that were kept before the cutoff, and whose events are not on
-	// record because they never succeeded.
+	// record because they never succeeded. It also deletes the links that Purge has kept, once their letters are gone.
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
 

@@ -12,6 +12,10 @@ import (
 // A step is a named value that is stored with an event, such as the result of an external call in inbox.Once. See
 // [store.Step].
 
+// goesWithItsEvent is the condition that a step is no link to a letter that is on record; see [store.Collision].
+const goesWithItsEvent = `CASE WHEN step LIKE '` + store.LetterLinks + `'
+	THEN (SELECT true FROM {ledger} AS letter WHERE letter.key = CAST(result AS BINARY(16))) IS NULL ELSE true END`
+
 // Steps returns an event's steps, oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
 	return store.Rows(ctx, tx, store.ScanStep,

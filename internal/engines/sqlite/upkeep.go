@@ -75,11 +75,14 @@ func (Engine) ScanExpiredByTime(
 
 // Purge deletes the expired events among keys, with their outputs and steps.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (n int64, err error) {
-	for _, table := range []string{`{outputs}`, `{steps}`, `{ledger}`} {
-		n, err = tx.Exec(ctx,
-			`DELETE FROM `+table+` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND `+
-				purgeable+`)`,
-			keyList(keys), int64(before))
+	expired := ` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND ` + purgeable + `)`
+
+	for _, statement := range []string{
+		`DELETE FROM {outputs}` + expired,
+		`DELETE FROM {steps}` + expired + ` AND ` + goesWithItsEvent,
+		`DELETE FROM {ledger}` + expired,
+	} {
+		n, err = tx.Exec(ctx, statement, keyList(keys), int64(before))
 		if err != nil {
 			return 0, err
 		}
@@ -92,6 +95,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
 		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key)
+		AND `+goesWithItsEvent+`
 		ORDER BY s.made_at LIMIT ?2)`,
 		int64(before), limit)
 }

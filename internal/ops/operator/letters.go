@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// This file finds the letters of an event's collisions without its links, which are purged with the event's record. A
+// This file finds the letters of an event's collisions without its links, which older versions purged with the event. A
 // letter has the event of its duplicate, except that "#" and a hash of the payload follow the id. That stays true after
 // a requeue, and for the letters of inbox.WithCollisionDeadLetters.
 

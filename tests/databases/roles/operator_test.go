@@ -1,6 +1,7 @@
 package roles_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 
@@ -81,4 +82,37 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	require.OK(t, err)
 	require.Equal(t, "resolutions after the grant", db.Count(t, "inbox_steps"), 1)
 	require.Equal(t, "errors after the grant", len(logger.Errors()), 1)
+}
+
+func TestARoleThatMayNotInsertRecordsErasesARefusedEvent(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.OpenWithEffects(t, testdb.PGX)
+	owner := fixture.New(t, db, fixture.Consumer("billing"))
+	role, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA "+db.Schema+" TO shop_service")
+	grant("REVOKE INSERT ON inbox FROM shop_service")
+
+	log := fixture.NewLog()
+	ib := role.NewUnmigrated(t, inbox.WithLogger(log))
+
+	refuseAndErase := func(id string) {
+		require.ErrorIs(t, fixture.Handle(owner.Inbox, message.NewMessage(id, []byte("ann@payload")), func(ctx context.Context) error {
+			_, err := inbox.Once(ctx, "charge", func(context.Context) ([]byte, error) { return []byte("ann@result"), nil })
+
+			return errors.Join(err, owner.Write(context.Background(), id))
+		}), inbox.ErrRefused)
+		require.Contains(t, db.Dump(t), "ann@payload", "ann@result")
+
+		_, err := ib.Erase(t.Context(), testdb.Dead(t, ib)[0].Key)
+		require.OK(t, err)
+		require.Lacks(t, db.Dump(t), "ann@")
+	}
+
+	refuseAndErase("e1")
+	log.RequireOneWarning(t, "unrecorded-erasure")
+
+	grant("GRANT INSERT ON inbox TO shop_service")
+	refuseAndErase("e2")
+	log.RequireOneWarning(t, "unrecorded-erasure")
+	require.OK(t, owner.Handle("e2", func(context.Context) error { return errors.New("the erased event has run") }))
 }

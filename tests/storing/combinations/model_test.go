@@ -33,31 +33,21 @@ type letter int
 
 const (
 	noLetter letter = iota
-	linkedLetter
-	unlinkedLetter // its event was forgotten
+	keptLetter
 	erasedLetter
 )
 
-// changeLetters replaces one state of the event's letters with another.
-func (e *event) changeLetters(from, to letter) {
-	e.want.KeptCollision = false
-
-	for _, l := range []*letter{&e.original, &e.altered} {
-		if *l == from {
-			*l = to
+func (e *event) eraseLetters() {
+	for _, l := range []*letter{&e.original, &e.altered, &e.refused} {
+		if *l == keptLetter {
+			*l = erasedLetter
 		}
-
-		e.want.KeptCollision = e.want.KeptCollision || *l == linkedLetter || *l == unlinkedLetter
 	}
 
-	if e.refused == from {
-		e.refused = to
-	}
-
-	e.want.KeptRefusal = e.refused == linkedLetter || e.refused == unlinkedLetter
+	e.want.KeptCollision, e.want.KeptRefusal = false, false
 }
 
-// keepCollision stores a letter, or links it again. An erased letter stays erased.
+// keepCollision stores a letter, which outlasts its event's record. An erased letter stays erased.
 func (e *event) keepCollision(altered bool) {
 	l := &e.original
 	if altered {
@@ -65,7 +55,7 @@ func (e *event) keepCollision(altered bool) {
 	}
 
 	if *l != erasedLetter {
-		*l, e.want.KeptCollision = linkedLetter, true
+		*l, e.want.KeptCollision = keptLetter, true
 	}
 }
 
@@ -137,7 +127,7 @@ func (m *model) handleAtOnce(e *event, copies int) {
 		e.callProvider()
 
 		if (e.action == refuse || e.action == stricter) && e.refused != erasedLetter {
-			e.refused, e.want.KeptRefusal = linkedLetter, true
+			e.refused, e.want.KeptRefusal = keptLetter, true
 		}
 
 		failsByItself := slices.Contains([]action{fail, panics, reject, retryAfter}, e.action)
@@ -179,17 +169,22 @@ func (e *event) cancel() bool { return e.finishIf(e.queued, inbox.ResolutionCanc
 func (e *event) erase() bool {
 	e.stepKept = false
 
-	e.isErased = e.want.State != ""
-	e.changeLetters(linkedLetter, erasedLetter)
+	found := e.finishIf(e.want.State != "", inbox.ResolutionErased)
+	if !found && e.refused == keptLetter { // the letter stands for its event, which gets a record
+		e.finish(inbox.StateProcessed)
+		e.want.Resolution = inbox.ResolutionErased
+	}
 
-	return e.finishIf(e.want.State != "", inbox.ResolutionErased)
+	e.isErased = e.want.State != ""
+	e.eraseLetters()
+
+	return found
 }
 
 func (e *event) forget() bool {
 	found := e.want.State != ""
 	e.finish("")
 	e.stepKept, e.isErased = false, false
-	e.changeLetters(linkedLetter, unlinkedLetter)
 
 	return found
 }

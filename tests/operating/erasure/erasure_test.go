@@ -1,0 +1,164 @@
+package erasure_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// Each state is erased in each way, by each of its names.
+func TestAnErasureLeavesNothing(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range states {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			for _, engine := range testdb.Included(t, testdb.Dialects(len(name))...) {
+				t.Run(engine.Name, func(t *testing.T) {
+					t.Parallel()
+					eraseInEachWay(t, testdb.OpenWithEffects(t, engine), c)
+				})
+			}
+		})
+	}
+}
+
+func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
+	t.Helper()
+
+	var names []inbox.Key
+
+	check := func(way string, erase func(s *service) bool) {
+		s := newService(t, db, c.options...)
+		for _, table := range []string{"inbox", "inbox_payloads", "inbox_outputs", "inbox_steps", "inbox_upkeep"} {
+			db.Exec(t, "DELETE FROM "+db.Table(table))
+		}
+
+		names = c.arrange(s)
+		withoutResult := strings.NewReplacer(" result", "", "result ", "").Replace
+
+		if planted := s.partsOf(ann); planted != withoutResult(c.has) || db.Engine.Dialect != inbox.SQLite {
+			require.Equal(t, "Ann's data before "+way, planted, c.has)
+		}
+
+		bobs := s.partsOf(bob)
+
+		require.Equal(t, way+" has succeeded", erase(s), true)
+		require.Equal(t, "Ann's rows after "+way, strings.Join(s.rowsWith(ann), "\n"), "")
+		require.Equal(t, "Bob's data after "+way, s.partsOf(bob), bobs)
+
+		s.calls = 0
+		s.handle(ann)
+		require.Equal(t, "a redelivery is handled after "+way, s.calls > 0, c.staysFree)
+	}
+
+	for way, erase := range ways {
+		for i := 0; i == 0 || i < len(names); i++ {
+			check(fmt.Sprint(way, " of name ", i), func(s *service) bool { return erase(s, names[i]) })
+		}
+	}
+
+	check("inbox erase ID", func(s *service) bool {
+		if s.partsOf(bob) != "" { // the id names Bob's data too
+			return s.runErase(names[0].String())
+		}
+
+		return s.runErase(id) || s.runErase(names[0].String()) // the command refuses an id that is ambiguous, or that it cannot find
+	})
+}
+
+func TestErasingARefusedEvent(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "counts only what was on record, and records the erasure", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.leaveRefused(ann)
+
+		n, err := s.Inbox.Erase(t.Context(), s.key(), s.letterOf(ann))
+		require.OK(t, err)
+		require.Equal(t, "erased", n, 1)
+
+		record := testdb.Entries(t, s.Inbox, inbox.Filter{Keys: keys(s.key())})[0]
+		require.Equal(t, "the resolution", record.Resolution.Kind, inbox.ResolutionErased)
+	})
+
+	testdb.ForEachDialect(t, "reaches the event with the last of its letters", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.leaveRefused(ann)
+		s.leaveRefused(bob)
+
+		for _, person := range []string{ann, bob} {
+			ways["Erase"](s, s.letterOf(person))
+		}
+
+		require.Equal(t, "the data", s.partsOf(ann)+s.partsOf(bob), "")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "waits for a running attempt, and erases the others", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Erase", time.Millisecond)
+
+		s := newService(t, db)
+		s.leaveRefused(ann)
+		require.OK(t, s.Handle("e2", func(context.Context) error { return nil }))
+
+		letter, other := s.letterOf(ann), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e2"})
+		begun, release := make(chan struct{}), make(chan struct{})
+		attempt := running.Go(func() error {
+			return s.deliver(messageOf(ann), func(*message.Message) error {
+				close(begun)
+				<-release
+
+				return nil
+			})
+		})
+		require.Await(t, "the attempt", begun)
+
+		n, err := s.Inbox.Erase(t.Context(), letter, other)
+		close(release)
+		require.ErrorIs(t, err, inbox.ErrInFlight)
+		require.Equal(t, "erased", n, 1)
+		require.OK(t, require.Await(t, "the commit", attempt))
+		require.Equal(t, "Ann's data", s.partsOf(ann), refusedData+" output")
+
+		ways["Erase"](s, letter)
+		require.Equal(t, "Ann's data after a second try", s.partsOf(ann), "")
+	})
+
+	testdb.ForEachDialect(t, "keeps its error out of later heartbeats", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.leaveRefused(ann)
+		require.ErrorIs(t, s.Handle("e2", func(context.Context) error { return context.DeadlineExceeded }), context.DeadlineExceeded)
+		ways["Erase"](s, s.letterOf(ann))
+
+		fixture.StartUpkeep(t, s.Inbox)
+		s.await(context.DeadlineExceeded.Error())
+		require.Equal(t, "Ann's data", s.partsOf(ann), "")
+	})
+}
+
+func TestTheLinkToALetterGoesWithTheLetter(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "in a purge", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.handleQuietly(ann)
+		s.collide(ann)
+		s.purge(1)
+		require.Equal(t, "steps beside the letter", db.Count(t, "inbox_steps"), 1)
+
+		s.discard(s.letterOf(ann))
+		s.purge(1)
+		require.Equal(t, "steps", db.Count(t, "inbox_steps"), 0)
+	})
+}
