@@ -37,11 +37,11 @@ type Upkeep interface {
 	ScanExpiredByTime(
 		ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int,
 	) ([]Position, error)
-	// Purge deletes the expired events among keys with all their data, and returns their number. It keeps the links to
-	// letters that are on record, by which an erasure finds these letters.
+	// Purge deletes the expired events among keys with all their data, and returns their number. It keeps their links
+	// to letters, by which an erasure finds these letters.
 	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
 	// PurgeSteps deletes up to limit steps (see [Step]) that were kept before the cutoff, and whose events are not on
-	// record because they never succeeded. It also deletes the links that Purge has kept, once their letters are gone.
+	// record because they never succeeded. It deletes a link to a letter only if the letter is not on record either.
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
 

@@ -12,9 +12,8 @@ import (
 // A step is a named value that is stored with an event, such as the result of an external call in inbox.Once. See
 // [store.Step].
 
-// goesWithItsEvent is the condition that a step is no link to a letter that is on record; see [store.Collision].
-const goesWithItsEvent = `CASE WHEN step LIKE '` + store.LetterLinks + `'
-	THEN (SELECT true FROM {ledger} AS letter WHERE letter.key = CAST(result AS BINARY(16))) IS NULL ELSE true END`
+// isNoLetterLink is the condition for the steps that go with their event's record; see [store.Collision].
+const isNoLetterLink = `step NOT LIKE '` + store.LetterLinks + `'`
 
 // Steps returns an event's steps, oldest first.
 func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {

@@ -91,7 +91,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
-		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps+` WHERE `+goesWithItsEvent,
+		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps+` WHERE `+isNoLetterLink,
 		`{bounded} DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
 
 	return int64(len(old)), err
@@ -102,7 +102,7 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 	return tx.Exec(ctx,
 		`DELETE FROM {steps}
 		WHERE made_at < `+timeArgument+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
-		AND `+goesWithItsEvent+`
+		AND (`+isNoLetterLink+` OR (SELECT true FROM {ledger} AS l WHERE l.key = CAST({steps}.result AS BINARY(16))) IS NULL)
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
 

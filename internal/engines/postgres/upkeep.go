@@ -112,7 +112,7 @@ func (Engine) PurgeByTime(
 		), outputs AS (
 			DELETE FROM {outputs} WHERE key = ANY(ARRAY(SELECT key FROM deleted))
 		), steps AS (
-			DELETE FROM {steps} AS s WHERE key = ANY(ARRAY(SELECT key FROM deleted)) AND `+goesWithItsEvent+`
+			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM deleted)) AND `+isNoLetterLink+`
 		)
 		SELECT count(*) FROM deleted`, int64(before), int64(after.At), after.Key.String(), limit)
 }
@@ -132,7 +132,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 		), outputs AS (
 			DELETE FROM {outputs} WHERE key = ANY(ARRAY(SELECT key FROM old))
 		), steps AS (
-			DELETE FROM {steps} AS s WHERE key = ANY(ARRAY(SELECT key FROM old)) AND `+goesWithItsEvent+`
+			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM old)) AND `+isNoLetterLink+`
 		)
 		DELETE FROM {ledger} WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM old)) IS TRUE`,
 		keyList(keys), int64(before))
@@ -144,7 +144,8 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE (key, step) IN (
 		SELECT s.key, s.step FROM {steps} AS s
 		WHERE s.made_at < `+timeFromMicros("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
-		AND `+goesWithItsEvent+`
+		AND CASE WHEN `+isNoLetterLink+` THEN true
+			ELSE (SELECT true FROM {ledger} AS l WHERE l.key = encode(s.result, 'hex')::uuid) IS NULL END
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 

@@ -79,7 +79,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 
 	for _, statement := range []string{
 		`DELETE FROM {outputs}` + expired,
-		`DELETE FROM {steps}` + expired + ` AND ` + goesWithItsEvent,
+		`DELETE FROM {steps}` + expired + ` AND ` + isNoLetterLink,
 		`DELETE FROM {ledger}` + expired,
 	} {
 		n, err = tx.Exec(ctx, statement, keyList(keys), int64(before))
@@ -95,7 +95,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
 		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key)
-		AND `+goesWithItsEvent+`
+		AND (`+isNoLetterLink+` OR NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.result))
 		ORDER BY s.made_at LIMIT ?2)`,
 		int64(before), limit)
 }

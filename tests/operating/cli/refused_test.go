@@ -102,11 +102,12 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		s := withRefusedEvent(t, db)
 
 		_, asked := s.run(t, negative, "erase", "e1")
-		require.Contains(t, asked, s.key, "add --yes to erase 1 refused-event letter;", "still handled if it is delivered again")
+		require.Contains(t, asked, s.key, "add --yes to erase 1 refused-event letter;", "its redeliveries are then skipped")
+		require.Lacks(t, asked, "still handled")
 
 		out, _ := s.run(t, done, "erase", "e1", "--yes")
 		require.Contains(t, out, "1 erased")
 		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
-		requireRuns(t, s)
+		require.Equal(t, "the event is recorded as erased", s.entry(t, "e1").Erasure != nil, true)
 	})
 }

@@ -162,3 +162,30 @@ func TestTheLinkToALetterGoesWithTheLetter(t *testing.T) {
 		require.Equal(t, "steps", db.Count(t, "inbox_steps"), 0)
 	})
 }
+
+func TestAnErasureScansNoStoredMessages(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "also for a refused event's letter", func(t *testing.T, db *testdb.DB) {
+		read := func() int {
+			return db.Int(t, `SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE schemaname = $1)
+				+ (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE schemaname = $1)`, db.Schema)
+		}
+
+		pool := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+		pool.SetMaxOpenConns(2)
+
+		s := newService(t, pool)
+		s.leaveRefused(ann)
+		letter := s.letterOf(ann)
+
+		addBacklog(t, pool, 5000)
+		ways["Erase"](s, letter)
+		require.OK(t, pool.Close()) // PostgreSQL publishes what a connection has read when it ends
+
+		require.Eventually(t, "the erasure's counts", func() bool {
+			return db.Int(t, "SELECT n_tup_del FROM pg_stat_user_tables WHERE schemaname = $1 AND relname = 'inbox_payloads'", db.Schema) == 1
+		})
+		require.Equal(t, fmt.Sprint(read(), " rows and index entries are fewer than 500"), read() < 500, true)
+	})
+}

@@ -30,12 +30,12 @@ var parts = []string{"payload", "metadata", "error", "result", "output"}
 type service struct {
 	*fixture.Service
 
-	t     *testing.T
+	t     testing.TB
 	event inbox.Event
 	calls int
 }
 
-func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
 	db.SetDuration(t, "Refusal", time.Nanosecond)
