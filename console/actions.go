@@ -34,6 +34,7 @@ var actions = map[string]guardedAction{
 	"erase":          {mayErase, decide(erased, erase)},
 
 	"requeue-collisions": {mayChange, decide(requeued, requeueCollisions)},
+	"pause-and-return":   {mayChange, (*console).pauseAndReturn},
 }
 
 // runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.
@@ -65,9 +66,14 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 		return
 	}
 
+	status := http.StatusSeeOther
+	if isReturn(r) { // the browser sends the draft on to the page
+		status = http.StatusTemporaryRedirect
+	}
+
 	// http.Redirect would make the path absolute, without the part that http.StripPrefix has removed.
 	w.Header().Set("Location", next)
-	w.WriteHeader(http.StatusSeeOther)
+	w.WriteHeader(status)
 }
 
 var errIncomplete = problem{http.StatusBadRequest, "Nothing was changed", "The form is incomplete or too large."}
@@ -98,8 +104,12 @@ const (
 	erased    = "erased"
 )
 
-// doneText describes the result of the previous action, which the redirect has put into the query string.
+// doneText describes the result of the previous action, which the redirect has passed on.
 func doneText(r *http.Request) string {
+	if paused := r.PostForm["busy"]; len(paused) > 0 {
+		return "Paused " + strings.Join(paused, ", ") + ". Resume on the page “Consumers” when you are done."
+	}
+
 	for _, done := range []string{requeued, discarded, edited, cancelled, erased} {
 		n, err := strconv.ParseInt(r.FormValue(done), 10, 64)
 		if err != nil || n <= 0 {

@@ -1,10 +1,7 @@
 package console
 
 import (
-	"cmp"
 	"net/http"
-	"net/url"
-	"path"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -12,10 +9,13 @@ import (
 // conflict is the refusal of a form whose page is outdated.
 type conflict struct {
 	problem
-	Changes  []change
+	Changes  []change   // up to maxListed
+	More     int64      // the number of further changes
+	Busy     []string   // the consumers whose attempts keep the form from its events, unless they are paused
 	Consumer string     // the consumer whose pause or mark has changed
 	Holders  holderList // of the events that the form has erased before the conflict
-	Back     string     // the URL of the current form
+	Back     string     // the URL of the page with the current form
+	Draft    draft
 }
 
 // change says what has happened to an event since a form's page was read.
@@ -38,6 +38,11 @@ var errInHandler = problem{
 
 // describeChange says how an event differs from its stamp, which has the phase shown.
 func describeChange(shown phase, e inbox.Entry) string {
+	var with string
+	if len(e.Edits) > 0 { // the outcome is not that of the delivered payload
+		with = " with an edited payload"
+	}
+
 	switch now := phaseOf(e); {
 	case shown == "":
 		return "is a new letter with the id of an event in the form"
@@ -48,43 +53,41 @@ func describeChange(shown phase, e inbox.Entry) string {
 	case e.Resolution != nil:
 		return "was " + string(e.Resolution.Kind)
 	case now == phaseDead && shown == phaseDead:
-		return "was attempted again, and is a dead letter again"
+		return "was attempted again" + with + ", and is a dead letter again"
 	case now == phaseDead:
 		return "has become a dead letter"
 	case now == phaseFinished && shown == phaseUnpublished:
 		return "has had its messages published"
 	case shown == phaseDead && now != phaseFinished:
-		return "was requeued"
+		return "was requeued" + with
 	case isHandled(e):
-		return "was handled"
-	case len(e.Edits) > 0:
-		return "was edited and requeued"
-	case !lastRequeue(e).IsZero():
-		return "was requeued"
+		return "was handled" + with
+	case len(e.Edits) > 0 || !lastRequeue(e).IsZero():
+		return "was requeued" + with
 	default:
 		return "has arrived anew"
 	}
 }
 
-// draft is what a user had entered into a refused form. The link back to the form carries it.
+// draft is what a user had entered into a refused form. A reason may have personal data, and proxies log URLs, so the
+// way back to the form is a POST request to its page, with the draft in its body.
 type draft struct {
-	Form   string // the form's field "form" or, by default, its action
+	Form   string // the form's field "form", which is unique within a page
 	Reason string
 }
 
-func draftOf(r *http.Request) draft {
-	query := r.URL.Query()
-
-	return draft{Form: query.Get("form"), Reason: query.Get("reason")}
+// draftOfForm returns the draft of the request's form.
+func draftOfForm(r *http.Request) draft {
+	return draft{Form: r.PostFormValue("form"), Reason: r.PostFormValue("reason")}
 }
 
-// backTo returns the URL of a page, on which the request's form is open and has its reason.
-func backTo(r *http.Request, page string, query url.Values) string {
-	query.Set("form", cmp.Or(r.PostFormValue("form"), path.Base(r.URL.Path)))
+// returnedDraft returns the draft that the request brings back to a page. Its fields have names of their own, so that
+// a pause on the way does not take the reason for its own.
+func returnedDraft(r *http.Request) draft {
+	return draft{Form: r.PostFormValue("draft-form"), Reason: r.PostFormValue("draft-reason")}
+}
 
-	if reason := r.PostFormValue("reason"); reason != "" {
-		query.Set("reason", reason)
-	}
-
-	return page + "?" + query.Encode()
+// isReturn reports whether a POST request is the way back from a conflict.
+func isReturn(r *http.Request) bool {
+	return r.ParseForm() == nil && r.PostForm.Has("draft-form")
 }

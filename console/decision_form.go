@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -24,16 +25,18 @@ type decisionForm struct {
 
 func (f *decisionForm) erases() bool { return f.done == erased }
 
-// A form waits up to attemptWait for running attempts, and looks at their events every attemptPoll.
+// A form waits up to attemptWait for running attempts, and looks at their events every attemptPoll. No attempt follows
+// those of a paused consumer, so they are worth pausedWait.
 const (
 	attemptWait = 3 * time.Second
+	pausedWait  = 20 * time.Second
 	attemptPoll = 50 * time.Millisecond
 )
 
 // apply works in rounds, because a failing consumer nearly always has some event in a handler. Each round reviews the
 // events that are left, and changes those that are between two attempts.
 func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
-	deadline := time.Now().Add(attemptWait)
+	began := time.Now()
 
 	for {
 		idle, busy, err := f.review(ctx, events)
@@ -42,19 +45,26 @@ func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
 		}
 
 		missed, err := f.applyToIdle(idle)
-		if err != nil {
+
+		isInFlight := errors.Is(err, inbox.ErrInFlight)
+		if err != nil && !isInFlight {
 			return err
 		}
 
 		isApplied := func(e inbox.Entry) bool { return hasKey(idle, e.Key) && !hasKey(missed, e.Key) }
 
 		left := slices.DeleteFunc(slices.Clone(events), isApplied)
-		if len(left) == 0 {
+		if len(left) == 0 && !isInFlight {
 			return nil
 		}
 
-		if time.Now().After(deadline) {
-			return f.refuse(errInHandler, busy)
+		if waited := time.Since(began); waited > attemptWait || isInFlight {
+			refusal := f.refuse(errInHandler, busy, left, func(inbox.Entry) string { return "is in a handler" })
+			refusal.Busy = f.c.withoutPaused(ctx, retryingConsumers(slices.Concat(left, busy)))
+
+			if len(refusal.Busy) > 0 || waited > pausedWait || isInFlight {
+				return refusal
+			}
 		}
 
 		time.Sleep(attemptPoll)
@@ -68,9 +78,7 @@ func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
 // review returns a conflict if the events, or the letters that their erasure deletes, differ from their stamps.
 // Otherwise it returns the events that can be changed now, and what a handler has. An erasure must not be left to wait
 // for a handler: it would then delete an outcome that no page has shown.
-func (f *decisionForm) review(
-	ctx context.Context, events []inbox.Entry,
-) (idle []inbox.Entry, busy []change, err error) {
+func (f *decisionForm) review(ctx context.Context, events []inbox.Entry) (idle, busy []inbox.Entry, err error) {
 	var letters []inbox.Entry
 
 	if f.erases() {
@@ -86,20 +94,16 @@ func (f *decisionForm) review(
 		return nil, nil, err
 	}
 
-	var changes []change
-
-	for _, e := range affected {
-		if f.isOutdated(e) {
-			changes = append(changes, change{e, describeChange(f.shown[e.Key].phase, e)})
-		} else if isLeased(e) {
-			busy = append(busy, change{e, "is in a handler"})
-		}
+	outdated := slices.DeleteFunc(slices.Clone(affected), func(e inbox.Entry) bool { return !f.isOutdated(e) })
+	if len(outdated) > 0 {
+		return nil, nil, f.refuseOutdated(ctx, outdated, events)
 	}
 
-	if len(changes) > 0 {
-		return nil, nil, f.refuse(errChanged, changes)
+	if f.done == requeued { // a running attempt is what "Retry now" asks for
+		return events, nil, nil
 	}
 
+	busy = slices.DeleteFunc(affected, func(e inbox.Entry) bool { return !isLeased(e) })
 	idle = slices.DeleteFunc(slices.Clone(events), isLeased)
 
 	// An idle event's erasure includes its letters, also those that the form lists as events.
@@ -134,14 +138,16 @@ func (f *decisionForm) applyToIdle(idle []inbox.Entry) (missed []inbox.Entry, er
 
 	switch {
 	case errors.Is(err, inbox.ErrInFlight):
-		return nil, f.refuse(errInHandler, nil)
+		current, readErr := f.c.currentEntries(f.r.Context(), keysOf(idle))
+
+		return slices.DeleteFunc(current, isErased), cmp.Or(readErr, err)
 	case err != nil || n == int64(len(idle)):
 		return nil, err
 	}
 
 	retried := slices.DeleteFunc(slices.Clone(idle), func(e inbox.Entry) bool { return !phaseOf(e).isRetried() })
 	if len(retried) == 0 && f.changed == 0 { // the events have changed after the review
-		return nil, f.refuse(errChanged, nil)
+		return nil, conflict{problem: errChanged}
 	}
 
 	missed, err = f.c.currentEntries(f.r.Context(), keysOf(retried))
@@ -150,11 +156,52 @@ func (f *decisionForm) applyToIdle(idle []inbox.Entry) (missed []inbox.Entry, er
 	return slices.DeleteFunc(missed, isChanged), err
 }
 
-// refuse returns a conflict, which admits what earlier rounds have changed.
-func (f *decisionForm) refuse(p problem, changes []change) conflict {
+// retryingConsumers returns the consumers whose workers may lease one of the entries.
+func retryingConsumers(entries []inbox.Entry) []string {
+	consumers := make(map[string]bool)
+
+	for _, e := range entries {
+		if phaseOf(e).isRetried() {
+			consumers[e.Event.Consumer] = true
+		}
+	}
+
+	return slices.Sorted(maps.Keys(consumers))
+}
+
+// refuseOutdated returns the conflict that says how events have changed.
+func (f *decisionForm) refuseOutdated(ctx context.Context, outdated, left []inbox.Entry) error {
+	listed := outdated[:min(len(outdated), maxListed)]
+	if err := f.c.addActions(ctx, listed, func(inbox.Entry) bool { return true }); err != nil {
+		return err
+	}
+
+	if f.changed == 0 { // the text says that all events are left
+		left = nil
+	}
+
+	return f.refuse(errChanged, outdated, left, func(e inbox.Entry) string { return describeChange(f.shown[e.Key].phase, e) })
+}
+
+// refuse returns a conflict that describes its causes, names the further events that are left, and admits what earlier
+// rounds have changed.
+func (f *decisionForm) refuse(p problem, causes, left []inbox.Entry, describe func(inbox.Entry) string) conflict {
 	if f.changed > 0 {
 		p.Text = fmt.Sprintf("Only %s could be %s. Review the others before you try again.", events(f.changed), f.done)
 	}
 
-	return conflict{problem: p, Changes: changes[:min(len(changes), maxListed)]}
+	var changes []change
+	for _, e := range causes {
+		changes = append(changes, change{e, describe(e)})
+	}
+
+	for _, e := range left {
+		if !hasKey(causes, e.Key) {
+			changes = append(changes, change{e, "was not " + f.done})
+		}
+	}
+
+	listed := min(len(changes), maxListed)
+
+	return conflict{problem: p, Changes: changes[:listed], More: int64(len(changes) - listed)}
 }

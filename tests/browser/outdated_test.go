@@ -23,6 +23,11 @@ func publish(t *testing.T, address, id, payload string) {
 	requireOK(t, response.Body.Close())
 }
 
+// goBack leaves the page of a conflict or of an outdated edit by its first way back.
+func goBack() chromedp.Action[chromedp.Void] {
+	return chromedp.Steps(chromedp.Click(`#main .back button, #main a.button`), chromedp.WaitNotPresent(`#main .back`))
+}
+
 // followRefusal waits for a page with the status 409 and a reason, follows its way back, and waits for texts there.
 func followRefusal(ctx context.Context, t *testing.T, reason string, texts ...string) {
 	t.Helper()
@@ -33,7 +38,7 @@ func followRefusal(ctx context.Context, t *testing.T, reason string, texts ...st
 		t.Fatalf("the status is %d", status)
 	}
 
-	do(ctx, t, chromedp.Click(`#main a.button`))
+	do(ctx, t, goBack())
 	waitForText(ctx, t, texts...)
 }
 
@@ -156,7 +161,7 @@ func TestAnEditOutdatesTheFormOfAWaitingEvent(t *testing.T) {
 
 	resize(ann, t, 360)
 	do(ann, t, chromedp.SendKeys(question+" [name=reason]", "withdrawn"), chromedp.Click(question+" button"))
-	waitForText(ann, t, "has changed", "order-2 of billing was edited")
+	waitForText(ann, t, "has changed", "order-2 of billing was requeued with an edited payload")
 	checkLayout(ann, t, "conflict-360")
 	followRefusal(ann, t, "has changed", "1 match.")
 

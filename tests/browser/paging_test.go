@@ -27,7 +27,7 @@ func TestTheButtonsOnTwoPagesOfDeadLetters(t *testing.T) {
 	waitForText(first, t, "1,050 events discarded.", "150 in total")
 
 	do(second, t, discardAll)
-	waitForText(second, t, "has changed nothing")
+	waitForText(second, t, "has changed nothing", "And 950 more events.")
 	visit(second, t, address+"dead", "150 in total")
 
 	do(third, t, chromedp.Click("[action=requeue] button"))

@@ -54,14 +54,14 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		s, letter, redeliver := refuse(t, db)
 
 		requirePage(t, s, "", tile, `#dead">1 refused-event letter<`)
-		requirePage(t, s, "consumer?name=billing", tile, "letters of refused events", advice)
-		requirePage(t, s, "dead", "0 in total, and 1 refused-event letter,", advice, staysFree)
+		requirePage(t, s, "consumer?name=billing", tile, "refused-event letters", advice)
+		requirePage(t, s, "dead", "1 in total (1 refused-event letter),", advice, staysFree)
 		requirePage(t, s, "search?state=dead", ">refused<", advice, staysFree)
 		requirePage(t, s, "event?id=e1", "the letter of a refused event", "which is not on record", advice, staysFree)
 		requirePage(t, s, strings.Replace(letter, "event?id", "edit?key", 1), "Nothing runs the letter of a refused event")
 
 		redeliver()
-		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused<", "This also erases the letters")
+		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused-event letter<", "This also erases the letters")
 	})
 
 	for _, action := range []string{"discard", "erase"} {

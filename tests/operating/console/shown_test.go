@@ -188,7 +188,7 @@ func TestThePagesOfACollision(t *testing.T) {
 	testdb.Bury(t, s.ib, "mailer", "orders", errors.New("declined"), message.NewMessage("e2", nil))
 
 	require.Equal(t, "the overview's count", findAll(get(s, ""), `Dead letters</dt><dd><a href="dead">(\d+)`), []string{"1"})
-	require.Equal(t, "the total", findAll(get(s, "dead"), `>(\d+ in total.*), grouped`), []string{"1 in total, and 1 collision letter"})
+	require.Equal(t, "the total", findAll(get(s, "dead"), `>(\d+ in total.*), grouped`), []string{"2 in total (1 dead letter, 1 collision letter)"})
 
 	for _, path := range []string{"dead", "consumer?name=billing", "search", letter} {
 		page := get(s, path)

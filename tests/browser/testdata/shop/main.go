@@ -63,6 +63,34 @@ var scenes = map[string]func(s shop){
 			s.deliver("shipping", fmt.Sprint("order-", i+1), "fail", inbox.StateWaiting)
 		}
 	},
+	// Each attempt of shipping at its 30 events fails after 5 s, and the next attempt follows at once.
+	"timeouts": func(s shop) {
+		s.router.AddMiddleware(timeOut)
+		s.add("shipping", inbox.WithConcurrency(20), inbox.WithMaxAttempts(1_000_000), inbox.WithBackoff(time.Millisecond, time.Millisecond))
+
+		for i := range 30 {
+			check(s.broker.Publish("shipping", message.NewMessage(fmt.Sprint("order-", i+1), nil)))
+		}
+	},
+	// order-1 of shipping waits for a retry, which takes 5 s.
+	"stuck": func(s shop) {
+		s.router.AddMiddleware(timeOut)
+		s.add("shipping", inbox.WithBackoff(time.Hour, time.Hour))
+		s.deliver("shipping", "order-1", "placed", inbox.StateWaiting)
+	},
+	// mailer has refused order-1 after a call of Once, and has failed on order-2 with an error that quotes a customer.
+	// billing has a dead letter, order-3, and a collision letter of order-4.
+	"refused": func(s shop) {
+		s.refuse("order-1", "ann")
+		s.attemptOnce("order-2", "bob", func(context.Context) error { return errors.New("no mailbox for bob@example.com") })
+		s.deliver("billing", "order-3", "reject", inbox.StateDead)
+		s.collide("billing", "order-4")
+	},
+	// mailer has refused two payloads with the id order-1.
+	"refused twice": func(s shop) {
+		s.refuse("order-1", "ann")
+		s.refuse("order-1", "bob")
+	},
 	// The consumer loyalty has two dead letters that no handler has seen: a collision of order-1, and a message without
 	// an id. billing has rejected order-2.
 	"unattempted": func(s shop) {
@@ -111,8 +139,9 @@ func main() {
 
 	db := must(sql.Open("sqlite", "file:"+filepath.Join(folder, "inbox.db")+
 		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)&_txlock=immediate"))
-	ib := must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{})))
+	ib := must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(consumerOf)))
 	check(ib.Migrate(ctx))
+	must(db.ExecContext(ctx, `CREATE TABLE mails (recipient TEXT)`))
 
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	s := shop{ctx, ib, broker, message.NewDefaultRouter(watermill.NopLogger{}), must(ib.Publisher("invoices", downBroker{}))}
@@ -187,6 +216,43 @@ func (s shop) deliver(consumer, id, payload string, state inbox.State) {
 func (s shop) collide(consumer, id string) {
 	s.deliver(consumer, id, "placed", inbox.StateProcessed)
 	s.deliver(consumer, id, "paid", inbox.StateProcessed)
+}
+
+// consumerOf gives mailer the messages that no router has delivered.
+func consumerOf(msg *message.Message) string {
+	return cmp.Or(message.HandlerNameFromCtx(msg.Context()), "mailer")
+}
+
+// attemptOnce delivers a message to mailer that fails, and never comes back.
+func (s shop) attemptOnce(id, payload string, fail func(context.Context) error) {
+	handler := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fail(msg.Context()) })
+
+	if _, err := handler(message.NewMessage(id, []byte(payload))); err == nil {
+		log.Fatalf("%s was handled", id)
+	}
+}
+
+// refuse leaves a step result and the letter of a refused event.
+func (s shop) refuse(id, payload string) {
+	s.attemptOnce(id, payload, func(ctx context.Context) error {
+		must(inbox.Once(ctx, "address", func(context.Context) ([]byte, error) { return []byte("ann@example.com"), nil }))
+
+		_, err := s.ib.DB().ExecContext(context.Background(), `INSERT INTO mails VALUES ('ann')`)
+
+		return err
+	})
+}
+
+// timeOut fails outside the transaction, which would block every other write on SQLite.
+func timeOut(message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		select {
+		case <-time.After(5 * time.Second):
+		case <-msg.Context().Done():
+		}
+
+		return nil, errors.New("the carrier does not answer")
+	}
 }
 
 type downBroker struct{}
