@@ -82,7 +82,7 @@ func (f *decisionForm) review(ctx context.Context, events []inbox.Entry) (idle, 
 	var letters []inbox.Entry
 
 	if f.erases() {
-		if letters, err = f.c.findCollisions(ctx, f.r, events...); err != nil {
+		if letters, _, err = f.c.reachOf(ctx, events); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -108,7 +108,7 @@ func (f *decisionForm) review(ctx context.Context, events []inbox.Entry) (idle, 
 
 	// An idle event's erasure includes its letters, also those that the form lists as events.
 	if f.erases() && len(busy) > 0 && len(idle) > 0 {
-		if letters, err = f.c.findCollisions(ctx, f.r, idle...); err != nil || slices.ContainsFunc(letters, isLeased) {
+		if letters, _, err = f.c.reachOf(ctx, idle); err != nil || slices.ContainsFunc(letters, isLeased) {
 			return nil, busy, err
 		}
 	}

@@ -45,7 +45,7 @@ func TestAPauseLetsAFormReachEventsThatAreAlwaysInAHandler(t *testing.T) {
 
 			address, ctx := startShop(t, "timeouts"), open(t)
 
-			visit(ctx, t, address+"search?state=unprocessed", "30 matches")
+			visit(ctx, t, address+"search?state=unprocessed", "leased")
 			do(ctx, t, confirmation(action), chromedp.SendKeys(question+" [name=reason]", "withdrawn"), chromedp.Click(question+" button"), answered())
 			checkLayout(ctx, t, "busy-"+action)
 

@@ -37,7 +37,6 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 
 		return s, "event?id=" + testdb.Dead(t, service.Inbox)[0].Key.String(), func() {
 			require.OK(t, service.Handle("e1", func(ctx context.Context) error { return service.Write(ctx, "e1") }))
-			db.RequireOnce(t, "e1")
 		}
 	}
 
@@ -64,16 +63,26 @@ func TestTheLetterOfARefusedEvent(t *testing.T) {
 		requirePage(t, s, "event?id=e1", "Messages with this id have left letters", ">refused-event letter<", "This also erases the letters")
 	})
 
-	for _, action := range []string{"discard", "erase"} {
-		testdb.ForEachDialect(t, "leaves its event free after "+action, func(t *testing.T, db *testdb.DB) {
-			s, letter, redeliver := refuse(t, db)
+	testdb.ForEachDialect(t, "leaves its event free after a discard", func(t *testing.T, db *testdb.DB) {
+		s, letter, redeliver := refuse(t, db)
 
-			submit(t, s, action, formOf(get(s, letter), action))
-			require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
-			requirePage(t, s, letter, "which is not on record")
+		submit(t, s, "discard", formOf(get(s, letter), "discard"))
+		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
+		requirePage(t, s, letter, "which is not on record")
 
-			redeliver()
-			requirePage(t, s, "event?id=e1", "Messages with this id have left letters")
-		})
-	}
+		redeliver()
+		db.RequireOnce(t, "e1")
+		requirePage(t, s, "event?id=e1", "Messages with this id have left letters")
+	})
+
+	testdb.ForEachDialect(t, "stops its event after an erasure, as the form says", func(t *testing.T, db *testdb.DB) {
+		s, letter, redeliver := refuse(t, db)
+		requirePage(t, s, letter, "A redelivery of a refused event is skipped afterwards")
+
+		submit(t, s, "erase", formOf(get(s, letter), "erase"))
+		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
+
+		redeliver()
+		require.Equal(t, "effects", db.Count(t, "effects"), 0)
+	})
 }

@@ -66,11 +66,14 @@ var scenes = map[string]func(s shop){
 	// Each attempt of shipping at its 30 events fails after 5 s, and the next attempt follows at once.
 	"timeouts": func(s shop) {
 		s.router.AddMiddleware(timeOut)
+		check(s.ib.Pause(s.ctx, "shipping")) // or each message would wait for the attempt before it
 		s.add("shipping", inbox.WithConcurrency(20), inbox.WithMaxAttempts(1_000_000), inbox.WithBackoff(time.Millisecond, time.Millisecond))
 
 		for i := range 30 {
 			check(s.broker.Publish("shipping", message.NewMessage(fmt.Sprint("order-", i+1), nil)))
 		}
+
+		check(s.ib.Resume(s.ctx, "shipping"))
 	},
 	// order-1 of shipping waits for a retry, which takes 5 s.
 	"stuck": func(s shop) {
@@ -89,6 +92,8 @@ var scenes = map[string]func(s shop){
 	// mailer has refused two payloads with the id order-1.
 	"refused twice": func(s shop) {
 		s.refuse("order-1", "ann")
+
+		s.ib = newInbox(s.db) // the first inbox would delay the id for a minute
 		s.refuse("order-1", "bob")
 	},
 	// The consumer loyalty has two dead letters that no handler has seen: a collision of order-1, and a message without
@@ -120,6 +125,7 @@ var scenes = map[string]func(s shop){
 // a topic of its name.
 type shop struct {
 	ctx      context.Context
+	db       *sql.DB
 	ib       *inbox.Inbox
 	broker   *gochannel.GoChannel
 	router   *message.Router
@@ -139,12 +145,12 @@ func main() {
 
 	db := must(sql.Open("sqlite", "file:"+filepath.Join(folder, "inbox.db")+
 		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)&_txlock=immediate"))
-	ib := must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(consumerOf)))
+	ib := newInbox(db)
 	check(ib.Migrate(ctx))
 	must(db.ExecContext(ctx, `CREATE TABLE mails (recipient TEXT)`))
 
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	s := shop{ctx, ib, broker, message.NewDefaultRouter(watermill.NopLogger{}), must(ib.Publisher("invoices", downBroker{}))}
+	s := shop{ctx, db, ib, broker, message.NewDefaultRouter(watermill.NopLogger{}), must(ib.Publisher("invoices", downBroker{}))}
 	s.run()
 	scenes[*scene](s)
 
@@ -218,6 +224,10 @@ func (s shop) collide(consumer, id string) {
 	s.deliver(consumer, id, "paid", inbox.StateProcessed)
 }
 
+func newInbox(db *sql.DB) *inbox.Inbox {
+	return must(inbox.New(db, inbox.SQLite, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(consumerOf)))
+}
+
 // consumerOf gives mailer the messages that no router has delivered.
 func consumerOf(msg *message.Message) string {
 	return cmp.Or(message.HandlerNameFromCtx(msg.Context()), "mailer")
@@ -234,9 +244,12 @@ func (s shop) attemptOnce(id, payload string, fail func(context.Context) error) 
 
 // refuse leaves a step result and the letter of a refused event.
 func (s shop) refuse(id, payload string) {
-	s.attemptOnce(id, payload, func(ctx context.Context) error {
-		must(inbox.Once(ctx, "address", func(context.Context) ([]byte, error) { return []byte("ann@example.com"), nil }))
+	// On SQLite, Once cannot run under the middleware, so the result is planted.
+	key := inbox.KeyOf(inbox.Event{Consumer: "mailer", ID: id})
+	must(s.ib.DB().ExecContext(s.ctx,
+		`INSERT OR IGNORE INTO inbox_steps VALUES (?, 'address', CAST('ann@example.com' AS BLOB), unixepoch() * 1000)`, key[:]))
 
+	s.attemptOnce(id, payload, func(context.Context) error {
 		_, err := s.ib.DB().ExecContext(context.Background(), `INSERT INTO mails VALUES ('ann')`)
 
 		return err
