@@ -76,11 +76,6 @@ type draft struct {
 	Reason string
 }
 
-// draftOfForm returns the draft of the request's form.
-func draftOfForm(r *http.Request) draft {
-	return draft{Form: r.PostFormValue("form"), Reason: r.PostFormValue("reason")}
-}
-
 // returnedDraft returns the draft that the request brings back to a page. Its fields have names of their own, so that
 // a pause on the way does not take the reason for its own.
 func returnedDraft(r *http.Request) draft {
@@ -88,6 +83,4 @@ func returnedDraft(r *http.Request) draft {
 }
 
 // isReturn reports whether a POST request is the way back from a conflict.
-func isReturn(r *http.Request) bool {
-	return r.ParseForm() == nil && r.PostForm.Has("draft-form")
-}
+func isReturn(r *http.Request) bool { return r.ParseForm() == nil && r.PostForm.Has("draft-form") }

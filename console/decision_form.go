@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -59,7 +58,7 @@ func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
 		}
 
 		if waited := time.Since(began); waited > attemptWait || isInFlight {
-			refusal := f.refuse(errInHandler, busy, left, func(inbox.Entry) string { return "is in a handler" })
+			refusal := f.refuse(errInHandler, busy, left)
 			refusal.Busy = f.c.withoutPaused(ctx, retryingConsumers(slices.Concat(left, busy)))
 
 			if len(refusal.Busy) > 0 || waited > pausedWait || isInFlight {
@@ -79,24 +78,24 @@ func (f *decisionForm) apply(ctx context.Context, events []inbox.Entry) error {
 // Otherwise it returns the events that can be changed now, and what a handler has. An erasure must not be left to wait
 // for a handler: it would then delete an outcome that no page has shown.
 func (f *decisionForm) review(ctx context.Context, events []inbox.Entry) (idle, busy []inbox.Entry, err error) {
-	var letters []inbox.Entry
+	var reached erasure
 
 	if f.erases() {
-		if letters, _, err = f.c.reachOf(ctx, events); err != nil {
+		if reached, err = f.c.describeErasure(ctx, f.r, events...); err != nil {
 			return nil, nil, err
 		}
 	}
 
-	affected := slices.Concat(events, letters)
-	wasUnhandled := func(e inbox.Entry) bool { return f.shown[e.Key].phase == phaseUnhandled }
+	affected := slices.Concat(events, reached.Letters)
+	needsActions := func(e inbox.Entry) bool { return f.shown[e.Key].phase == phaseUnhandled || f.isOutdated(e) }
 
-	if err := f.c.addActions(ctx, affected, wasUnhandled); err != nil {
+	if err := f.c.addActions(ctx, affected, needsActions); err != nil {
 		return nil, nil, err
 	}
 
 	outdated := slices.DeleteFunc(slices.Clone(affected), func(e inbox.Entry) bool { return !f.isOutdated(e) })
 	if len(outdated) > 0 {
-		return nil, nil, f.refuseOutdated(ctx, outdated, events)
+		return nil, nil, f.refuse(errChanged, outdated, events)
 	}
 
 	if f.done == requeued { // a running attempt is what "Retry now" asks for
@@ -108,7 +107,8 @@ func (f *decisionForm) review(ctx context.Context, events []inbox.Entry) (idle, 
 
 	// An idle event's erasure includes its letters, also those that the form lists as events.
 	if f.erases() && len(busy) > 0 && len(idle) > 0 {
-		if letters, _, err = f.c.reachOf(ctx, idle); err != nil || slices.ContainsFunc(letters, isLeased) {
+		reached, err = f.c.describeErasure(ctx, f.r, idle...)
+		if err != nil || slices.ContainsFunc(reached.Letters, isLeased) {
 			return nil, busy, err
 		}
 	}
@@ -157,46 +157,35 @@ func (f *decisionForm) applyToIdle(idle []inbox.Entry) (missed []inbox.Entry, er
 }
 
 // retryingConsumers returns the consumers whose workers may lease one of the entries.
-func retryingConsumers(entries []inbox.Entry) []string {
-	consumers := make(map[string]bool)
-
+func retryingConsumers(entries []inbox.Entry) (consumers []string) {
 	for _, e := range entries {
-		if phaseOf(e).isRetried() {
-			consumers[e.Event.Consumer] = true
+		if phaseOf(e).isRetried() && !slices.Contains(consumers, e.Event.Consumer) {
+			consumers = append(consumers, e.Event.Consumer)
 		}
 	}
 
-	return slices.Sorted(maps.Keys(consumers))
-}
-
-// refuseOutdated returns the conflict that says how events have changed.
-func (f *decisionForm) refuseOutdated(ctx context.Context, outdated, left []inbox.Entry) error {
-	listed := outdated[:min(len(outdated), maxListed)]
-	if err := f.c.addActions(ctx, listed, func(inbox.Entry) bool { return true }); err != nil {
-		return err
-	}
-
-	if f.changed == 0 { // the text says that all events are left
-		left = nil
-	}
-
-	return f.refuse(errChanged, outdated, left, func(e inbox.Entry) string { return describeChange(f.shown[e.Key].phase, e) })
+	return consumers
 }
 
 // refuse returns a conflict that describes its causes, names the further events that are left, and admits what earlier
 // rounds have changed.
-func (f *decisionForm) refuse(p problem, causes, left []inbox.Entry, describe func(inbox.Entry) string) conflict {
+func (f *decisionForm) refuse(p problem, causes, left []inbox.Entry) conflict {
 	if f.changed > 0 {
 		p.Text = fmt.Sprintf("Only %s could be %s. Review the others before you try again.", events(f.changed), f.done)
 	}
 
 	var changes []change
+
 	for _, e := range causes {
-		changes = append(changes, change{e, describe(e)})
+		if f.isOutdated(e) {
+			changes = append(changes, change{e, describeChange(f.shown[e.Key].phase, e)})
+		} else {
+			changes = append(changes, change{e, "is in a handler"})
+		}
 	}
 
 	for _, e := range left {
-		if !hasKey(causes, e.Key) {
+		if !hasKey(causes, e.Key) && p != errChanged { // its own text says that all events are left
 			changes = append(changes, change{e, "was not " + f.done})
 		}
 	}

@@ -30,9 +30,6 @@ type editPage struct {
 // Change says why the form is outdated.
 func (p editPage) Change() string { return describeChange(phaseDead, p.Entry) }
 
-// Draft carries the reason from an outdated form to the current form.
-func (p editPage) Draft() draft { return draft{Reason: p.Reason} }
-
 // refusedEdit is an error that returns the form to the user, so that their text is not lost.
 type refusedEdit struct{ page editPage }
 

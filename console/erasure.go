@@ -10,16 +10,12 @@ import (
 
 // erasure is what a form says about erasing its events. Each flag is set if it holds for one of them.
 type erasure struct {
-	Letters []inbox.Entry // the further letters that are erased
-
+	Letters                []inbox.Entry // the further letters that are erased
 	Unhandled, Unpublished bool
 
 	// What becomes of later messages depends on what is erased.
-	Event      bool
-	Collision  bool
-	Skipped    bool // a refused event that gets a record
-	NotSkipped bool // the letter of a refused event that gets no record
-	Unrecorded bool
+	Event, Collision, Unrecorded bool
+	Skipped, NotSkipped          bool // a refused event that gets a record, and one that gets none
 }
 
 // describeErasure returns what an erasure of the entries would do, or nothing if the request may not erase.
@@ -28,12 +24,14 @@ func (c *console) describeErasure(ctx context.Context, r *http.Request, entries 
 		return e, nil
 	}
 
-	letters, skipped, err := c.reachOf(ctx, entries)
+	reach, err := bridge.ReachOf(ctx, c.ib, keysOf(entries)...)
 	if err != nil {
 		return e, err
 	}
 
-	e.Letters = letters
+	if e.Letters, err = c.currentEntries(ctx, reach.Letters); err != nil {
+		return e, err
+	}
 
 	for _, entry := range entries {
 		isLetter := entry.Collision || entry.Refused
@@ -50,7 +48,7 @@ func (c *console) describeErasure(ctx context.Context, r *http.Request, entries 
 		switch {
 		case entry.State != "" && !isLetter:
 			e.Event = true
-		case skipped[entry.Key]:
+		case reach.Skipped[entry.Key]:
 			e.Skipped = true
 		case entry.State == "":
 			e.Unrecorded = true
@@ -61,21 +59,5 @@ func (c *console) describeErasure(ctx context.Context, r *http.Request, entries 
 		}
 	}
 
-	return e, nil
-}
-
-// reachOf returns [bridge.ReachOf] the entries, with all that the stamps of its letters need.
-func (c *console) reachOf(
-	ctx context.Context, entries []inbox.Entry,
-) (letters []inbox.Entry, skipped map[inbox.Key]bool, err error) {
-	reach, err := bridge.ReachOf(ctx, c.ib, keysOf(entries)...)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	if letters, err = c.currentEntries(ctx, reach.Letters); err != nil {
-		return nil, nil, err
-	}
-
-	return letters, reach.Skipped, c.addActions(ctx, letters, isUnhandled)
+	return e, c.addActions(ctx, e.Letters, isUnhandled)
 }

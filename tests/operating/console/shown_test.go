@@ -110,7 +110,9 @@ func TestAnErasure(t *testing.T) {
 		s, earlier, links := withBusyLetter(t, db)
 
 		require.Equal(t, "the links of the earlier form", submitOutdated(t, s, "erase", earlier), links)
-		require.Equal(t, "the links of a current form", submitOutdated(t, s, "erase", formOf(get(s, event), "erase")), links)
+
+		left := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+		require.Equal(t, "the links of a current form", submitOutdated(t, s, "erase", formOf(get(s, event), "erase")), append(links, left))
 		require.Equal(t, "dead letters", len(s.deadIDs(t)), 1)
 	})
 
