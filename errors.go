@@ -57,6 +57,10 @@ var (
 	// read.
 	ErrChanged = operator.ErrChanged
 
+	// ErrUndecided is returned by [Inbox.ForgetWindow] if the [Window] lacks a [Choice] that its events need. Nothing is
+	// forgotten.
+	ErrUndecided = operator.ErrUndecided
+
 	// ErrNotPausable is returned by [Inbox.Pause] for a consumer that runs under [Inbox.Middleware] alone. Nothing is
 	// paused.
 	ErrNotPausable = errors.New("consumer cannot be paused")

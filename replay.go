@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -12,7 +13,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Window selects the events that a consumer has handled in a period, for [Inbox.ForgetWindow].
+// Choice says what [Inbox.ForgetWindow] does with a kind of data. There is no default: without a choice, a window that has
+// such data is refused with [ErrUndecided].
+type Choice string
+
+// The choices.
+const (
+	ChoiceKeep   = Choice(operator.Keep)
+	ChoiceDelete = Choice(operator.Delete)
+)
+
+// Window selects the events that a consumer has handled in a period, for [Inbox.ForgetWindow]. A handled event has the time
+// at which its transaction began, and an unfinished event the time at which it was received.
 type Window struct {
 	// Consumer is required.
 	Consumer string
@@ -25,34 +37,55 @@ type Window struct {
 	// Until is the exclusive end. The default and the latest end is the start of the call.
 	Until time.Time
 
+	// Unfinished decides about stored messages, and dead letters that block their key. If they are kept, they run before
+	// the replayed events. If they are deleted, they run in their place, but are lost unless the replay brings them.
+	// Unpublished outputs, leased messages and edited messages are never deleted: let them finish, or keep them.
+	Unfinished Choice
+	// Results decides about the results of [Once]. If they are kept, the replay skips these functions, with any write in
+	// them. If they are deleted, it repeats their calls.
+	Results Choice
+
 	// CountOnly makes ForgetWindow change nothing, and report what it would forget.
 	CountOnly bool
 	// Progress gets the counts so far after each batch. It may be nil.
 	Progress func(Forgotten)
+	// Selected gets each event that is forgotten or would be, in no particular order and without its message. It may be nil.
+	Selected func(Entry)
+	// KeptEdit gets each handled event that stays on record because it was edited. It may be nil.
+	KeptEdit func(Entry)
 }
 
-// Forgotten counts the events of a [Window]. An unprocessed event belongs to the window in which it was received.
+// Forgotten counts the events of a [Window].
 type Forgotten struct {
 	// Until is the end that the window has had.
 	Until time.Time
-	// Events is the number of forgotten events. The events of the other fields stay on record, so a replay skips them.
+	// Undecided is set only by a count. It is the [ErrUndecided] with which the window would be refused, or nil.
+	Undecided error
+	// Events is the number of forgotten events.
 	Events int64
-	// Stored counts the events whose stored messages wait for a handler or for a publisher.
+	// WithResults counts the events to which [Window].Results applies.
+	WithResults int64
+
+	// The events of the following fields stay on record, so a replay skips them.
+
+	// Stored counts the events whose stored messages wait for a handler, or block their key as dead letters.
 	Stored int64
-	// Dead counts dead letters.
+	// Dead counts the other dead letters.
 	Dead int64
-	// Unpublished counts the events whose messages wait to be published.
+	// Unpublished counts the handled events whose messages wait to be published.
 	Unpublished int64
-	// Resolved counts the events that were discarded, cancelled or erased, or have expired as dead letters.
+	// Resolved counts the events that were erased, or were given up before they were handled.
 	Resolved int64
+	// Edited counts the handled events whose payload was edited. A replay would bring the payload from before the edit.
+	Edited int64
 }
 
-// ForgetWindow deletes the records of a window's processed events, with their [Once] results, so that a replay of the
-// topic runs these events again, and skips all others. Their handlers then repeat their writes, calls and messages.
-// After the replay has begun, another call with an open end would forget the replayed events too.
+// ForgetWindow deletes the records of a window's events, so that a replay of the topic runs these events again, and skips
+// all others. Their handlers then repeat their writes and messages. After the replay has begun, another call with an open
+// end would forget the replayed events too.
 //
-// It reads the whole table in batches, beside running consumers. Each batch commits separately, so the result counts
-// what was deleted even after an error, and another call completes the work.
+// Stop the consumer first. Each batch commits separately, so the result counts what was deleted even after an error, and
+// another call completes the work. The call reads all records whose ids contain a time, and the period's other records.
 //
 // See https://github.com/watermill-inbox/inbox/blob/main/docs/replay.md for the steps of a replay.
 func (ib *Inbox) ForgetWindow(ctx context.Context, w Window) (Forgotten, error) {
@@ -60,7 +93,10 @@ func (ib *Inbox) ForgetWindow(ctx context.Context, w Window) (Forgotten, error) 
 		return Forgotten{}, fmt.Errorf("inbox: ForgetWindow: %w", err)
 	}
 
-	pass := &operator.Forgetting{CountOnly: w.CountOnly}
+	pass := &operator.Forgetting{
+		Unfinished: operator.Choice(w.Unfinished), Results: operator.Choice(w.Results), CountOnly: w.CountOnly,
+		Selected: forEntries(w.Selected), KeptEdit: forEntries(w.KeptEdit),
+	}
 	pass.Window = operator.Window{Consumer: identity.Printable(w.Consumer), Source: identity.Printable(w.Source), Until: math.MaxInt64}
 
 	if !w.Since.IsZero() {
@@ -84,8 +120,21 @@ func (ib *Inbox) ForgetWindow(ctx context.Context, w Window) (Forgotten, error) 
 	return forgottenOf(pass), nil
 }
 
+// forEntries adapts a callback that may be nil.
+func forEntries(callback func(Entry)) func(operator.Entry) {
+	return func(e operator.Entry) {
+		if callback != nil {
+			callback(entryOf(e))
+		}
+	}
+}
+
 func (w Window) check() error {
+	choices := []Choice{"", ChoiceKeep, ChoiceDelete}
+
 	switch {
+	case !slices.Contains(choices, w.Unfinished), !slices.Contains(choices, w.Results):
+		return fmt.Errorf("the choices are %q and %q, but each must be keep, delete or empty", w.Unfinished, w.Results)
 	case w.Consumer == "":
 		return ErrNoConsumer
 	case w.Since.IsZero() != w.All:
@@ -100,8 +149,13 @@ func (w Window) check() error {
 }
 
 func forgottenOf(f *operator.Forgetting) Forgotten {
-	return Forgotten{
-		Until:  f.Until.Time(),
-		Events: f.Events, Stored: f.Stored, Dead: f.Dead, Unpublished: f.Unpublished, Resolved: f.Resolved,
+	result := Forgotten{
+		Until: f.Until.Time(), Events: f.Events, WithResults: f.WithResults,
+		Stored: f.Stored, Dead: f.Dead, Unpublished: f.Unpublished, Resolved: f.Resolved, Edited: f.Edited,
 	}
+	if f.CountOnly {
+		result.Undecided = f.Refusal()
+	}
+
+	return result
 }

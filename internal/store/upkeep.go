@@ -37,13 +37,19 @@ type Upkeep interface {
 	ScanExpiredByTime(
 		ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int,
 	) ([]Position, error)
-	// Purge deletes the expired events among keys with all their data, and returns their number. It keeps their links
-	// to letters, by which an erasure finds these letters.
-	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
+	// Purge deletes the expired events among keys, with their outputs, and returns their number. If steps is set, it also
+	// deletes their steps, except the links to letters, by which an erasure finds these letters.
+	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time, steps bool) (int64, error)
 	// PurgeSteps deletes up to limit steps (see [Step]) that were kept before the cutoff, and whose events are not on
 	// record because they never succeeded. It deletes a link to a letter only if the letter is not on record either.
 	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
 }
+
+// The values of the argument steps of [Upkeep.Purge].
+const (
+	WithSteps    = true
+	WithoutSteps = false
+)
 
 // TimePurger is an engine that can delete events without reading the primary key. Keys without a time are random, so
 // each lookup in a large table would read another page.

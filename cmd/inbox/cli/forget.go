@@ -12,7 +12,7 @@ import (
 func (a *app) forget() *cobra.Command {
 	var (
 		flags  eventFlags
-		window inbox.Window
+		window windowFlags
 	)
 
 	c := &cobra.Command{
@@ -20,11 +20,18 @@ func (a *app) forget() *cobra.Command {
 		Short: "Forget events, so that their next delivery is handled again",
 		Long: `Forget the events that a consumer has handled in a window of time, or one event
 by its id and --source. A replay of the topic then runs these events again, with
-their writes, calls and messages, and skips all others.
+their writes and messages, and skips all others.
 
-Without --yes, the command only counts. A window keeps stored messages, dead
-letters, events with unpublished messages, and events that were discarded,
-cancelled or erased. It ends when the command begins, at the latest.
+Without --yes, the command only counts, and prints the flags to add. It changes
+nothing until it has the answers that the window needs:
+
+  --unfinished  Stored messages, and dead letters that block their key, run
+                before the replay (keep), or only in their place in it (delete).
+  --results     The replay skips the functions of Once (keep), or repeats
+                their calls (delete).
+
+A window always keeps other dead letters, and the events that were given up,
+erased or edited. It ends when the command begins, at the latest.
 
 The command commits in batches, so you can interrupt it at any time.`,
 		Args: cobra.MaximumNArgs(1),
@@ -33,26 +40,24 @@ The command commits in batches, so you can interrupt it at any time.`,
 				return err
 			}
 
-			hasWindow := slices.ContainsFunc([]string{"since", "until", "all"}, c.Flags().Changed)
+			hasWindow := slices.ContainsFunc([]string{"since", "until", "all", "unfinished", "results", "list"}, c.Flags().Changed)
 
 			switch {
 			case flags.consumer == "":
 				return usage("--consumer is missing: each consumer has its own record of an event")
 			case len(args) == 1 && hasWindow:
-				return usage("--since, --until and --all do not apply to an event's id")
+				return usage("--since, --until, --all, --unfinished, --results and --list do not apply to an event's id")
 			case len(args) == 1:
 				return a.forgetEvent(c.Context(), flags, args[0])
 			case c.Flags().Changed("time"):
 				return usage("--time applies only to an event's id")
 			default:
-				window.Consumer, window.Source = flags.consumer, flags.source
-
-				return a.forgetWindow(c.Context(), window)
+				return a.forgetWindow(c.Context(), flags, window)
 			}
 		},
 	}
 	flags.addTo(c)
-	addWindowFlags(c, &window)
+	window.addTo(c)
 	c.Flags().BoolVar(&a.flags.yes, "yes", false, "confirm the deletion")
 
 	return c

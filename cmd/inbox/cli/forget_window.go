@@ -1,64 +1,60 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// timeFlag is a time with a zone, or a duration that means that long ago.
-type timeFlag time.Time
+// windowTime has a fixed length, so that a list can be sorted as text.
+const windowTime = "2006-01-02T15:04:05.000000Z"
 
-func (f *timeFlag) Set(text string) error {
-	text = strings.TrimSpace(text)
+func formatWindowTime(at time.Time) string { return at.UTC().Format(windowTime) }
 
-	at, err := time.Parse(time.RFC3339Nano, text)
-	if err != nil {
-		age, err := parseDuration(text)
-		if err != nil {
-			return errors.New("want a time with a zone, such as 2027-01-08T09:00:00Z or 2027-01-08T10:00:00+01:00, " +
-				"or a duration such as 2h, which means that long ago")
-		}
+// windowEvent is the JSON form of an event of a window. Fields are never removed or renamed.
+type windowEvent struct {
+	Time    string `json:"time"`
+	Source  string `json:"source"`
+	EventID string `json:"event_id"`
+	Key     string `json:"key"`
+}
 
-		at = time.Now().Add(-age)
+func windowEventOf(e inbox.Entry) windowEvent {
+	at := e.ProcessedAt
+	if at.IsZero() {
+		at = e.ReceivedAt
 	}
 
-	*f = timeFlag(at)
-
-	return nil
+	return windowEvent{Time: formatWindowTime(at), Source: e.Event.Source, EventID: e.Event.ID, Key: e.Key.String()}
 }
 
-func (f *timeFlag) String() string {
-	if time.Time(*f).IsZero() {
-		return ""
+// windowEnds are the first and the last event of a window.
+type windowEnds struct{ first, last windowEvent }
+
+func (ends *windowEnds) add(e windowEvent) {
+	if ends.first.Time == "" || e.Time < ends.first.Time {
+		ends.first = e
 	}
 
-	return time.Time(*f).UTC().Format(time.RFC3339Nano)
+	if e.Time > ends.last.Time {
+		ends.last = e
+	}
 }
 
-func (*timeFlag) Type() string { return "time" }
-
-func addWindowFlags(c *cobra.Command, w *inbox.Window) {
-	c.Flags().Var((*timeFlag)(&w.Since), "since", "events handled at or after this time, or in this last duration")
-	c.Flags().Var((*timeFlag)(&w.Until), "until", "events handled before this time (default: now)")
-	c.Flags().BoolVar(&w.All, "all", false, "events of any age, instead of --since")
-}
-
-// forgetWindow counts a window's events or, with --yes, forgets them.
-func (a *app) forgetWindow(ctx context.Context, w inbox.Window) error {
+// forgetWindow counts or lists a window's events or, with --yes, forgets them.
+func (a *app) forgetWindow(ctx context.Context, names eventFlags, f windowFlags) error {
 	switch {
-	case w.Since.IsZero() && !w.All:
+	case !f.since.isSet() && !f.all:
 		return usage("give an event's id, --since or --all")
-	case !w.Since.IsZero() && w.All:
+	case f.since.isSet() && f.all:
 		return usage("--since and --all exclude each other")
-	case !w.Until.IsZero() && !w.Since.Before(w.Until):
-		return usage("--until must be later than --since")
+	case f.list && a.flags.yes:
+		return usage("--list and --yes exclude each other: save the list before you forget its events")
 	}
 
 	ib, err := a.open(ctx)
@@ -66,15 +62,70 @@ func (a *app) forgetWindow(ctx context.Context, w inbox.Window) error {
 		return err
 	}
 
+	now, err := bridge.Now(ctx, ib)
+	if err != nil {
+		return err
+	}
+
+	w := inbox.Window{
+		Consumer: names.consumer, Source: names.source, Since: f.since.resolve(now), All: f.all, Until: f.until.resolve(now),
+		Unfinished: inbox.Choice(f.unfinished), Results: inbox.Choice(f.results), CountOnly: !a.flags.yes,
+	}
+	if f.until.isSet() && !w.Since.Before(w.Until) {
+		return usage("--until must be later than --since")
+	}
+
+	w.KeptEdit = func(e inbox.Entry) {
+		fmt.Fprintf(a.err, "warning: the event %q from %q was edited, so the replay skips it: leave its writes alone\n",
+			e.Event.ID, e.Event.Source)
+	}
+
+	if f.list {
+		return a.listWindow(ctx, ib, w)
+	}
+
+	return a.runWindow(ctx, ib, w)
+}
+
+// listWindow prints each event as it is found, so that its memory does not grow with the window.
+func (a *app) listWindow(ctx context.Context, ib *inbox.Inbox, w inbox.Window) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+
+	w.Selected = func(e inbox.Entry) {
+		event := windowEventOf(e)
+		if err := a.printResult(event, event.Time+"\t"+event.Source+"\t"+event.EventID); err != nil {
+			stop(err)
+		}
+	}
+
+	result, err := ib.ForgetWindow(ctx, w)
+	if err := cmp.Or(context.Cause(ctx), err); err != nil {
+		return err
+	}
+
+	return a.explainWindow(result)
+}
+
+func (a *app) runWindow(ctx context.Context, ib *inbox.Inbox, w inbox.Window) error {
 	bar := a.progress("forgotten", unknownTotal)
-	if w.CountOnly = !a.flags.yes; w.CountOnly {
+	if w.CountOnly {
 		bar.what = "counted"
 	}
 
+	var ends windowEnds
+
 	w.Progress = func(so inbox.Forgotten) { bar.at(so.Events) }
+	w.Selected = func(e inbox.Entry) { ends.add(windowEventOf(e)) }
 	result, err := ib.ForgetWindow(ctx, w)
 
 	bar.end()
+
+	if undecided, ok := errors.AsType[bridge.Undecided](err); ok {
+		a.askAbout(undecided)
+
+		return answerNo("nothing was forgotten, because the window needs a decision")
+	}
 
 	if err != nil {
 		fmt.Fprintf(a.err, "%d %s\n", result.Events, bar.what)
@@ -82,12 +133,62 @@ func (a *app) forgetWindow(ctx context.Context, w inbox.Window) error {
 		return err
 	}
 
-	return a.reportWindow(w, result)
+	if err := a.printWindow(w, result, ends); err != nil {
+		return err
+	}
+
+	if err := a.explainWindow(result); err != nil || !w.CountOnly {
+		return err
+	}
+
+	// The last of two flags counts, so these times replace durations. A whole command would lack flags such as --table.
+	flags := "--until " + formatWindowTime(result.Until) + " --yes"
+	if !w.All {
+		flags = "--since " + formatWindowTime(w.Since) + " " + flags
+	}
+
+	return answerNo("to forget %s, add: %s", plural(result.Events, "event"), flags)
 }
 
-func (a *app) reportWindow(w inbox.Window, result inbox.Forgotten) error {
-	until := (*timeFlag)(&result.Until).String()
-	events := plural(result.Events, "event")
+// explainWindow returns the negative answer for a window that needs a decision, or is empty.
+func (a *app) explainWindow(result inbox.Forgotten) error {
+	if undecided, ok := errors.AsType[bridge.Undecided](result.Undecided); ok {
+		a.askAbout(undecided)
+
+		return answerNo("the window needs a decision: count it again with your answers")
+	}
+
+	if result.Events == 0 {
+		return answerNo("the window has no processed event to forget: check the names with inbox status")
+	}
+
+	return nil
+}
+
+// askAbout prints a line for each reason to refuse a window.
+func (a *app) askAbout(u bridge.Undecided) {
+	ask := func(n int64, noun, question string) {
+		if n > 0 {
+			fmt.Fprintln(a.err, plural(n, noun)+question)
+		}
+	}
+
+	ask(u.Stored, "stored message", ": add --unfinished delete if the topic still has them, so that they run in their place. "+
+		"With --unfinished keep, they run before the replayed events")
+	ask(u.Undeletable, "leased or edited message", ": let the service finish them, and stop it again; "+
+		"a killed process's lease ends by itself. Or add --unfinished keep")
+	ask(u.Unpublished, "event", " with unpublished messages: run the service until inbox unpublished lists nothing, "+
+		"or discard them. With --unfinished keep, the replay skips these events")
+	ask(u.WithResults, "event", " with results of Once: add --results keep, so that the replay skips these steps "+
+		"and their writes, or --results delete, so that it repeats their calls")
+}
+
+func (a *app) printWindow(w inbox.Window, result inbox.Forgotten, ends windowEnds) error {
+	until := formatWindowTime(result.Until)
+	object := map[string]any{"until": until, "with_results": result.WithResults, "kept": map[string]int64{
+		"stored": result.Stored, "dead": result.Dead, "unpublished": result.Unpublished, "resolved": result.Resolved,
+		"edited": result.Edited,
+	}}
 
 	text := fmt.Sprintf("consumer  %q\n", w.Consumer)
 	if w.Source != "" {
@@ -95,33 +196,28 @@ func (a *app) reportWindow(w inbox.Window, result inbox.Forgotten) error {
 	}
 
 	if !w.All {
-		text += fmt.Sprintf("since     %s\n", (*timeFlag)(&w.Since))
+		object["since"] = formatWindowTime(w.Since)
+		text += "since     " + formatWindowTime(w.Since) + "\n"
 	}
 
-	text += fmt.Sprintf("until     %s\nkept      %d stored, %d dead, %d unpublished, %d given up or erased\n",
-		until, result.Stored, result.Dead, result.Unpublished, result.Resolved)
+	text += "until     " + until + "\n"
 
-	object := map[string]any{"until": until, "kept": map[string]int64{
-		"stored": result.Stored, "dead": result.Dead, "unpublished": result.Unpublished, "resolved": result.Resolved,
-	}}
+	if result.Events > 0 {
+		object["first"], object["last"] = ends.first, ends.last
+		text += fmt.Sprintf("first     %s  %q from %q\n", ends.first.Time, ends.first.EventID, ends.first.Source)
+		text += fmt.Sprintf("last      %s  %q from %q\n", ends.last.Time, ends.last.EventID, ends.last.Source)
+	}
+
+	text += fmt.Sprintf("kept      %d stored, %d dead, %d unpublished, %d given up or erased, %d edited\n",
+		result.Stored, result.Dead, result.Unpublished, result.Resolved, result.Edited)
 
 	if w.CountOnly {
 		object["matching"] = result.Events
-		text += events + " to forget"
-	} else {
-		object["forgotten"] = result.Events
-		text += events + " forgotten"
+
+		return a.printResult(object, text+plural(result.Events, "event")+" to forget")
 	}
 
-	switch err := a.printResult(object, text); {
-	case err != nil:
-		return err
-	case result.Events == 0:
-		return answerNo("the window has no processed event to forget: check the names with inbox status")
-	case w.CountOnly:
-		return answerNo("add --yes to forget %s: a replay will then repeat their writes, calls and messages. "+
-			"Do not run the command again after the replay, or it forgets the replayed events too", events)
-	default:
-		return nil
-	}
+	object["forgotten"] = result.Events
+
+	return a.printResult(object, text+plural(result.Events, "event")+" forgotten")
 }

@@ -67,3 +67,9 @@ func (Engine) StepsWithPrefix(
 		WHERE INSTR(s.step, UNHEX(?)) = 1`,
 		keyList(keys), hex.EncodeToString([]byte(prefix)))
 }
+
+// StepNames returns the events' steps without their results.
+func (Engine) StepNames(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.EventStep, error) {
+	return store.Rows(ctx, tx, operator.ScanEventStep,
+		`SELECT s.key, s.step, NULL FROM {keys} STRAIGHT_JOIN {steps} AS s FORCE INDEX (PRIMARY) ON s.key = UNHEX(r.k)`, keyList(keys))
+}

@@ -87,12 +87,19 @@ func (Engine) ScanExpiredByTime(
 }
 
 // Purge deletes the expired events among keys. It skips rows that other transactions have locked.
-func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
+func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, steps bool) (int64, error) {
+	deletions := []string{
+		deletePublished,
+		`{bounded} DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`,
+	}
+	if steps {
+		deletions = append(deletions, deleteSteps+` WHERE `+isNoLetterLink)
+	}
+
 	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)
 		WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
-		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps+` WHERE `+isNoLetterLink,
-		`{bounded} DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
+		[]any{keyList(keys), int64(before)}, deletions...)
 
 	return int64(len(old)), err
 }

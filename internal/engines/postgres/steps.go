@@ -53,3 +53,9 @@ func (Engine) StepsWithPrefix(
 		`SELECT key, step, result FROM {steps} WHERE key = ANY($1::uuid[]) AND (step LIKE $2::text) IS TRUE`,
 		keyList(keys), prefix+"%")
 }
+
+// StepNames returns the events' steps without their results.
+func (Engine) StepNames(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.EventStep, error) {
+	return store.Rows(ctx, tx, operator.ScanEventStep,
+		`SELECT key, step, NULL FROM {steps} WHERE key = ANY($1::uuid[])`, keyList(keys))
+}

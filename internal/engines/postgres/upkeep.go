@@ -126,16 +126,16 @@ func isAddressedBy(list string) string {
 }
 
 // Purge deletes the expired events among keys. It skips rows that other transactions have locked.
-func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
+func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, steps bool) (int64, error) {
 	return tx.Exec(ctx, `WITH old AS MATERIALIZED (
 			SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]) AND `+purgeable("$2")+` FOR UPDATE SKIP LOCKED
 		), outputs AS (
 			DELETE FROM {outputs} WHERE key = ANY(ARRAY(SELECT key FROM old))
 		), steps AS (
-			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM old)) AND `+isNoLetterLink+`
+			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM old)) AND $3 AND `+isNoLetterLink+`
 		)
 		DELETE FROM {ledger} WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM old)) IS TRUE`,
-		keyList(keys), int64(before))
+		keyList(keys), int64(before), steps)
 }
 
 // PurgeSteps deletes old steps whose events are not on record, oldest first. Nearly all other old steps have been

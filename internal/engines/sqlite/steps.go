@@ -53,3 +53,8 @@ func (Engine) StepsWithPrefix(
 	return store.Rows(ctx, tx, operator.ScanEventStep,
 		`SELECT key, step, result FROM {steps} WHERE key {in_list} AND instr(step, ?2) = 1`, keyList(keys), prefix)
 }
+
+// StepNames returns the events' steps without their results.
+func (Engine) StepNames(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]operator.EventStep, error) {
+	return store.Rows(ctx, tx, operator.ScanEventStep, `SELECT key, step, NULL FROM {steps} WHERE key {in_list}`, keyList(keys))
+}

@@ -73,15 +73,16 @@ func (Engine) ScanExpiredByTime(
 		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
 }
 
-// Purge deletes the expired events among keys, with their outputs and steps.
-func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (n int64, err error) {
+// Purge deletes the expired events among keys, with their outputs and optionally their steps.
+func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, steps bool) (n int64, err error) {
 	expired := ` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND ` + purgeable + `)`
 
-	for _, statement := range []string{
-		`DELETE FROM {outputs}` + expired,
-		`DELETE FROM {steps}` + expired + ` AND ` + isNoLetterLink,
-		`DELETE FROM {ledger}` + expired,
-	} {
+	deletions := []string{`DELETE FROM {outputs}` + expired}
+	if steps {
+		deletions = append(deletions, `DELETE FROM {steps}`+expired+` AND `+isNoLetterLink)
+	}
+
+	for _, statement := range append(deletions, `DELETE FROM {ledger}`+expired) {
 		n, err = tx.Exec(ctx, statement, keyList(keys), int64(before))
 		if err != nil {
 			return 0, err

@@ -2,16 +2,20 @@ package operator
 
 import (
 	"context"
-	"database/sql"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
+
+// Forgetting a window takes three files:
+//
+//	window.go       the window, the operator's choices, and the passes
+//	window_scan.go  finds the keys that may be in the window, a page at a time
+//	window_page.go  decides about each event of a page, and deletes the page's records
 
 // Window selects a consumer's events by the time at which they were processed, or else received. Its names are
 // printable, and an empty source selects all sources. Since is inclusive, and Until exclusive.
@@ -20,42 +24,82 @@ type Window struct {
 	Since, Until     store.Time
 }
 
-// Selection is a record's key, and whether the record is in a [Window].
-type Selection struct {
-	Key      identity.Key
-	Selected bool
+func (w Window) has(e Entry) bool {
+	at := store.Time(e.ProcessedAt.UnixMicro())
+	if e.ProcessedAt.IsZero() {
+		at = store.Time(e.ReceivedAt.UnixMicro())
+	}
+
+	isOfSource := w.Source == "" || e.Event.Source == w.Source
+
+	return e.Event.Consumer == w.Consumer && isOfSource && w.Since <= at && at < w.Until
 }
 
-// ScanSelection reads the columns key and whether it is selected.
-func ScanSelection(rows *sql.Rows, s *Selection) error { return rows.Scan(&s.Key, &s.Selected) }
+// Choice is inbox.Choice.
+type Choice string
+
+// The choices. Each default would harm some service, so there is none.
+const (
+	NoChoice Choice = ""
+	Keep     Choice = "keep"
+	Delete   Choice = "delete"
+)
 
 // Tally counts the events of a window. inbox.Forgotten documents its fields.
-type Tally struct{ Events, Stored, Dead, Unpublished, Resolved int64 }
+type Tally struct{ Events, WithResults, Stored, Dead, Unpublished, Resolved, Edited int64 }
 
-func (t *Tally) add(other Tally) {
-	t.Events += other.Events
-	t.Stored += other.Stored
-	t.Dead += other.Dead
-	t.Unpublished += other.Unpublished
-	t.Resolved += other.Resolved
-}
-
-// Forgetting is one pass that forgets the processed events of a window. No index has the consumers, so it reads the
-// ledger in the order of keys, and commits each page separately. It visits no key twice, and so needs no memory of them.
+// Forgetting forgets the events of a window. It commits each page separately, and needs no memory of earlier pages.
+// inbox.Window documents its fields.
 type Forgetting struct {
 	Window
 	Tally
 
-	CountOnly bool
-	Progress  func() // is called after each page
+	Unfinished, Results Choice
+	CountOnly           bool
+
+	Progress           func()
+	Selected, KeptEdit func(Entry)
 }
 
-const (
-	windowPage = 1000
-	// lockPatience is how long a page waits for records that other transactions have locked.
-	lockPatience = 30 * time.Second
-	lockPause    = 50 * time.Millisecond
-)
+// ErrUndecided is inbox.ErrUndecided.
+var ErrUndecided = errors.New("the window needs a decision")
+
+// Undecided counts the events that keep a window from being forgotten.
+type Undecided struct {
+	Stored      int64 // they need a choice for unfinished events
+	Undeletable int64 // their messages are leased or edited, and the choice is to delete
+	Unpublished int64 // they are never deleted, and the choice is not to keep
+	WithResults int64 // they need a choice for results
+}
+
+func (u Undecided) Unwrap() error { return ErrUndecided }
+
+func (u Undecided) Error() string {
+	return fmt.Sprintf("%v: %d events are stored, %d leased or edited, and %d unpublished (see Window.Unfinished); "+
+		"%d have results of Once (see Window.Results)", ErrUndecided, u.Stored, u.Undeletable, u.Unpublished, u.WithResults)
+}
+
+// Refusal returns an [Undecided] if the counts need a choice that is missing, or that cannot be carried out.
+func (f *Forgetting) Refusal() error {
+	var u Undecided
+
+	switch f.Unfinished {
+	case NoChoice:
+		u = Undecided{Stored: f.Stored, Unpublished: f.Unpublished}
+	case Delete:
+		u = Undecided{Undeletable: f.Stored, Unpublished: f.Unpublished}
+	}
+
+	if f.Results == NoChoice {
+		u.WithResults = f.WithResults
+	}
+
+	if u == (Undecided{}) {
+		return nil
+	}
+
+	return u
+}
 
 // PurgeNeeds is the access that row-level security must allow for a purge, and for [Operator.ForgetWindow].
 var PurgeNeeds = schema.Needs{
@@ -65,180 +109,68 @@ var PurgeNeeds = schema.Needs{
 	"payloads": schema.Read,
 }
 
-// ForgetWindow runs a pass. It first lowers f.Until to the database's time. f has the counts even after an error.
+// ForgetWindow forgets or counts a window. It first lowers f.Until to the database's time. Unless the choices cover every
+// event, it counts before it deletes, and changes nothing if it returns an [Undecided]. f has the counts even after an error.
 func (o *Operator) ForgetWindow(ctx context.Context, f *Forgetting) error {
 	timing.Sleep(ctx, time.Millisecond) // SQLite's times have no finer unit, and the latest event must be in the past
 
-	err := o.db.EachShard(ctx, func(shard *store.DB) error {
-		return shard.Read(ctx, func(tx *store.Tx) error {
-			now, err := shard.Upkeep.Clock(ctx, tx)
-			if err != nil {
-				return err
-			}
-
-			f.Until = min(f.Until, now)
-
-			return schema.For(shard).CheckPolicies(ctx, tx, PurgeNeeds)
-		})
-	})
+	now, err := o.Now(ctx)
 	if err != nil {
 		return err
 	}
 
-	return o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).forgetOnShard(ctx, f) })
-}
+	f.Until = min(f.Until, now)
 
-func (o *Operator) forgetOnShard(ctx context.Context, f *Forgetting) error {
-	var after identity.Key
-
-	for {
-		page, err := store.Query(ctx, o.db, func(tx *store.Tx) ([]Selection, error) {
-			return o.ScanWindow(ctx, tx, f.Window, after, windowPage)
-		})
-		if err != nil {
+	coversAll := f.Unfinished == Keep && f.Results != NoChoice
+	if !f.CountOnly && !coversAll {
+		count := &Forgetting{
+			Window: f.Window, Unfinished: f.Unfinished, Results: f.Results, CountOnly: true,
+			Progress: func() {}, Selected: func(Entry) {}, KeptEdit: func(Entry) {},
+		}
+		if err := o.runPass(ctx, count); err != nil {
 			return err
 		}
 
-		var keys []identity.Key
+		if err := count.Refusal(); err != nil {
+			f.Tally = count.Tally
+			f.Events = 0
 
-		for _, s := range page {
-			after = s.Key
-			if s.Selected {
-				keys = append(keys, s.Key)
-			}
-		}
-
-		if err := o.forgetPage(ctx, f, keys); err != nil {
 			return err
-		}
-
-		f.Progress()
-
-		if len(page) < windowPage {
-			return nil
 		}
 	}
-}
 
-// forgetPage forgets or counts the events with these keys. The deletion skips a locked record, as of a duplicate in flight,
-// because waiting would keep the other records locked. So forgetPage repeats it until no such record is left.
-func (o *Operator) forgetPage(ctx context.Context, f *Forgetting, keys []identity.Key) error {
-	for began := time.Now(); len(keys) > 0; timing.Sleep(ctx, lockPause) {
-		if time.Since(began) > lockPatience {
-			return fmt.Errorf("another transaction keeps the record with key %s locked", keys[0])
-		}
+	if err := o.runPass(ctx, f); err != nil {
+		return err
+	}
 
-		start := time.Now()
-
-		tally, tried, err := o.forgetOnce(ctx, f, keys)
-		if err != nil {
-			return err
-		}
-
-		f.add(tally)
-
-		if !f.CountOnly {
-			timing.Sleep(ctx, time.Since(start)) // leaves half of the time to the consumers, and SQLite's lock too
-		}
-
-		if tally.Events == int64(len(tried)) {
-			break
-		}
-
-		keys = tried
+	if !f.CountOnly && f.Refusal() != nil {
+		return errors.New("a running consumer has changed some events since they were counted; stop it, and forget the window again")
 	}
 
 	return nil
 }
 
-// forgetOnce is one transaction of forgetPage. It returns the keys that it has tried to forget.
-func (o *Operator) forgetOnce(
-	ctx context.Context, f *Forgetting, keys []identity.Key,
-) (tally Tally, tried []identity.Key, err error) {
-	inTx := o.db.Write
-	if f.CountOnly {
-		inTx = o.db.Read
-	}
+// Now returns the database's time, or the earliest time of its shards.
+func (o *Operator) Now(ctx context.Context) (store.Time, error) {
+	earliest := store.Never
 
-	err = inTx(ctx, func(tx *store.Tx) error {
-		links, err := o.linksFrom(ctx, tx, keys)
-		if err != nil {
-			return err
-		}
-
-		tally, tried, err = o.selectForgettable(ctx, tx, f.Window, keys, links)
-		if err != nil || f.CountOnly || len(tried) == 0 {
-			return err
-		}
-
-		var placeholders []identity.Key
-
-		for _, key := range tried {
-			own, err := placeholdersAmong(ctx, tx, key, links[key])
-			if err != nil {
-				return err
-			}
-
-			placeholders = append(placeholders, own...)
-		}
-
-		if len(placeholders) > 0 {
-			if _, err := o.db.Upkeep.Purge(ctx, tx, placeholders, f.Until); err != nil {
-				return err
-			}
-		}
-
-		tally.Events, err = o.db.Upkeep.Purge(ctx, tx, tried, f.Until)
+	err := o.db.EachShard(ctx, func(shard *store.DB) error {
+		now, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Time, error) { return shard.Upkeep.Clock(ctx, tx) })
+		earliest = min(earliest, now)
 
 		return err
 	})
 
-	return tally, tried, err
+	return earliest, err
 }
 
-// selectForgettable counts the events with these keys, and returns the keys of those that nothing keeps.
-func (o *Operator) selectForgettable(
-	ctx context.Context, tx *store.Tx, w Window, keys []identity.Key, links map[identity.Key][]store.Link,
-) (tally Tally, forgettable []identity.Key, err error) {
-	entries, err := o.Entries(ctx, tx, keys, withoutMessages)
-	if err != nil {
-		return tally, nil, err
-	}
-
-	if err := o.AddResolutions(ctx, tx, entries); err != nil {
-		return tally, nil, err
-	}
-
-	waiting, err := o.db.Ledger.FindWaitingOutputs(ctx, tx, keys)
-	if err != nil {
-		return tally, nil, err
-	}
-
-	isWaiting := make(store.Keys)
-	for _, row := range waiting {
-		isWaiting[row.Key] = true
-	}
-
-	for _, e := range entries {
-		isPlaceholder := slices.ContainsFunc(links[e.Key], func(l store.Link) bool { return l.Relation == store.CurrentIdentity })
-		isNewRecord := store.Time(e.ProcessedAt.UnixMicro()) >= w.Until // the event was handled after the scan
-
-		switch {
-		case isPlaceholder, isNewRecord: // a placeholder goes with its event
-		case e.State == stateDead:
-			tally.Dead++
-		case e.State != stateProcessed:
-			tally.Stored++
-		case isWaiting[e.Key]:
-			tally.Unpublished++
-		case e.Resolution != nil || e.Erasure != nil:
-			tally.Resolved++
-		default:
-			tally.Events++
-
-			forgettable = append(forgettable, e.Key)
+func (o *Operator) runPass(ctx context.Context, f *Forgetting) error {
+	return o.db.EachShard(ctx, func(shard *store.DB) error {
+		err := shard.Read(ctx, func(tx *store.Tx) error { return schema.For(shard).CheckPolicies(ctx, tx, PurgeNeeds) })
+		if err != nil {
+			return err
 		}
-	}
 
-	return tally, forgettable, nil
+		return For(shard).scanWindow(ctx, f)
+	})
 }

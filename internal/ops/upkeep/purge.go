@@ -199,7 +199,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 			return keys, err
 		}
 		remove := func(tx *store.Tx, keys []identity.Key) (int64, error) {
-			return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
+			return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff, store.WithSteps)
 		}
 
 		err := p.deleteBatch(ctx, find, remove)
@@ -236,7 +236,7 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 		}
 		remove := func(tx *store.Tx, keys []identity.Key) (int64, error) {
 			if needsKeys {
-				return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
+				return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff, store.WithSteps)
 			}
 
 			return engine.PurgeByTime(ctx, tx, table, p.cutoff, from, len(keys))

@@ -86,7 +86,7 @@ func retained(key, ifExpired string) []row {
 }
 
 func purge(w *world, tx *store.Tx) (store.Keys, error) {
-	_, err := w.Purge(w.ctx, tx, w.keys(), w.cutoff())
+	_, err := w.Purge(w.ctx, tx, w.keys(), w.cutoff(), store.WithSteps)
 
 	return nil, err
 }
@@ -100,7 +100,7 @@ func purgeByTime(w *world, tx *store.Tx) (store.Keys, error) {
 
 	found, err := scanByTime(w, tx, store.Position{})
 	if err == nil {
-		_, err = w.Purge(w.ctx, tx, slices.Collect(maps.Keys(found)), w.cutoff())
+		_, err = w.Purge(w.ctx, tx, slices.Collect(maps.Keys(found)), w.cutoff(), store.WithSteps)
 	}
 
 	return nil, err

@@ -59,7 +59,7 @@ func TestLookupsOfOutputs(t *testing.T) {
 				check("a later page", err)
 				_, err = s.Ledger.FindWaitingOutputs(ctx, tx, keys)
 				check("finding", err)
-				_, err = s.Upkeep.Purge(ctx, tx, keys, store.Time(time.Now().Add(time.Hour).UnixMicro()))
+				_, err = s.Upkeep.Purge(ctx, tx, keys, store.Time(time.Now().Add(time.Hour).UnixMicro()), store.WithSteps)
 				check("purging", err)
 				check("noting an error", s.Ledger.SetOutputsError(ctx, tx, store.OutputsID{Key: keys[0]}, "down"))
 				check("replacing", s.Ledger.ReplaceOutputs(ctx, tx, keys[0], row, "down"))
