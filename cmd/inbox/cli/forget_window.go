@@ -177,8 +177,8 @@ func (a *app) askAbout(u bridge.Undecided) {
 		"With --unfinished keep, they run before the replayed events")
 	ask(u.Undeletable, "leased or edited message", ": let the service finish them, and stop it again; "+
 		"a killed process's lease ends by itself. Or add --unfinished keep")
-	ask(u.Unpublished, "event", " with unpublished messages: run the service until inbox unpublished lists nothing, "+
-		"or discard them. With --unfinished keep, the replay skips these events")
+	ask(u.Unpublished, "event", " with unpublished messages: run the service for a minute, so that it publishes them, "+
+		"and discard what inbox unpublished then lists. With --unfinished keep, the replay skips these events")
 	ask(u.WithResults, "event", " with results of Once: add --results keep, so that the replay skips these steps "+
 		"and their writes, or --results delete, so that it repeats their calls")
 }

@@ -136,8 +136,8 @@ func TestWhatAWindowKeeps(t *testing.T) {
 		}
 
 		want := inbox.Forgotten{Events: 1, Stored: 1, Dead: 1, Unpublished: 1, Resolved: 3}
-		require.Equal(t, "the count", forget(t, s, inbox.Window{Consumer: "view", All: true, CountOnly: true}), want)
-		require.Equal(t, "forgotten", forget(t, s, everything), want)
+		require.Equal(t, "the count", forget(t, s, inbox.Window{Consumer: "view", All: true, Unfinished: inbox.ChoiceKeep, CountOnly: true}), want)
+		require.Equal(t, "forgotten", forget(t, s, choose(everything, inbox.ChoiceKeep, "")), want)
 		require.Equal(t, "the replay", deliver(t, s, "processed", "erased", "dead", "discarded", "cancelled", "stored"), []string{"processed"})
 		require.Equal(t, "stored messages", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")), 2)
 		require.Equal(t, "unpublished outputs", len(db.WaitingOutputs(t)), 1)
@@ -160,7 +160,7 @@ func TestWhatGoesWithAForgottenEvent(t *testing.T) {
 
 				return err
 			}))
-			require.Equal(t, "forgotten", forget(t, s, everything).Events, 1)
+			require.Equal(t, "forgotten", forget(t, s, choose(everything, "", inbox.ChoiceDelete)).Events, 1)
 		}
 
 		require.Equal(t, "calls", calls, 2)
@@ -286,6 +286,7 @@ func TestAWindowThatIsUnclearForgetsNothing(t *testing.T) {
 		"either Since":        {Consumer: "view"},
 		"Since or All":        {Consumer: "view", All: true, Since: now},
 		"not after its start": {Consumer: "view", Since: now, Until: now},
+		"keep, delete":        {Consumer: "view", All: true, Results: "drop"},
 		"255 bytes":           {Consumer: strings.Repeat("v", 256), All: true},
 	} {
 		_, err := s.Inbox.ForgetWindow(t.Context(), w)
