@@ -31,29 +31,39 @@ type broker struct {
 	rewind     func(to string) // only the group "view"
 }
 
+// onEveryBroker runs a scenario on each kind of subscriber.
 func onEveryBroker(t *testing.T, scenario func(t *testing.T, s *service)) {
 	t.Helper()
 
-	on := func(name, server string, open func(t *testing.T, addr, topic string) broker) {
-		if !servers.Included(t, "postgres", server) {
-			return
-		}
+	onKeyedPresets(t, scenario)
+	on(t, "JetStream", "nats", scenario, func(t *testing.T, addr, topic string) broker { return openPreset(t, addr, topic) })
+	on(t, "JetStream with Watermill's subscriber", "nats", scenario, openWatermill)
+}
 
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+// onKeyedPresets runs a scenario on the presets that keep the order of an account's events.
+func onKeyedPresets(t *testing.T, scenario func(t *testing.T, s *service)) {
+	t.Helper()
 
-			topic := "orders-" + rand.Text()
-			db := testdb.OpenWithEffects(t, testdb.PGX)
-			scenario(t, &service{broker: open(t, servers.Addr(t, server), topic), t: t, db: db, topic: topic})
-		})
+	on(t, "Kafka", "kafka", scenario, openKafka)
+	on(t, "JetStream with an ordering key", "nats", scenario, func(t *testing.T, addr, topic string) broker {
+		return openPreset(t, addr, topic, nats.WithOrderingKey(func(msg *message.Message) string { return "key " + accountOf(msg) }))
+	})
+}
+
+func on(t *testing.T, name, server string, scenario func(*testing.T, *service), open func(t *testing.T, addr, topic string) broker) {
+	t.Helper()
+
+	if !servers.Included(t, "postgres", server) {
+		return
 	}
 
-	on("Kafka", "kafka", openKafka)
-	on("JetStream", "nats", func(t *testing.T, addr, topic string) broker { return openPreset(t, addr, topic) })
-	on("JetStream with an ordering key", "nats", func(t *testing.T, addr, topic string) broker {
-		return openPreset(t, addr, topic, nats.WithOrderingKey(func(*message.Message) string { return "order" }))
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+
+		topic := "orders-" + rand.Text()
+		db := testdb.OpenWithEffects(t, testdb.PGX)
+		scenario(t, &service{broker: open(t, servers.Addr(t, server), topic), t: t, db: db, topic: topic})
 	})
-	on("JetStream with Watermill's subscriber", "nats", openWatermill)
 }
 
 func openKafka(t *testing.T, addr, topic string) broker {

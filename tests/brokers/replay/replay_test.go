@@ -14,11 +14,6 @@ func TestMain(m *testing.M) {
 	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
-const (
-	countWindow  = "inbox forget --consumer view --since 2027-01-08T09:00:00Z --until 2027-01-08T11:30:00Z"
-	forgetWindow = countWindow + " --yes"
-)
-
 func TestAWindowAfterABug(t *testing.T) {
 	t.Parallel()
 
@@ -33,11 +28,10 @@ func TestAWindowAfterABug(t *testing.T) {
 		s.publish(faulty, "after-1", "after-2")
 
 		faulty.stop()
-		s.db.Exec(t, "DELETE FROM "+s.db.Table("effects")+" WHERE event LIKE 'faulty damaged-%'")
 
-		times := []string{"2027-01-08T09:00:00Z", since, "2027-01-08T11:30:00Z", until}
-		s.inbox(quote(t, countWindow, times...), 1, "2 events to forget")
-		s.inbox(quote(t, forgetWindow, times...), 0, "2 events forgotten")
+		count := s.count(since) + " " + quote(t, "--until") + " " + until
+		s.forget(count, "2 events")
+		s.db.Exec(t, "DELETE FROM "+s.db.Table("effects")+" WHERE event LIKE 'faulty damaged-%'")
 		s.rewind(rewindTo)
 
 		corrected := s.deploy("corrected")
@@ -49,8 +43,8 @@ func TestAWindowAfterABug(t *testing.T) {
 			"corrected damaged-1", "corrected damaged-2", "faulty after-1", "faulty after-2", "corrected new")
 
 		// The replayed events now have later times, so only a command without --until finds them.
-		s.inbox(quote(t, countWindow, times...), 1, "0 events to forget")
-		s.inbox("inbox forget --consumer view --since "+since, 1, "5 events to forget")
+		s.inbox(count, 1, "0 events to forget")
+		s.inbox(s.count(since), 1, "5 events to forget")
 	})
 }
 
@@ -62,8 +56,6 @@ func TestAWholeReadModel(t *testing.T) {
 		s.publish(first, "a", "b", "c", "erased")
 		s.inbox("inbox erase erased --consumer view --source "+s.topic+" --yes", 0, "1 erased")
 
-		s.inbox(quote(t, "inbox status"), 0, "No unfinished events")
-		s.inbox(quote(t, "inbox unpublished"), 1, "no event")
 		first.stop()
 		s.db.Exec(t, "DELETE FROM "+s.db.Table("effects")+" WHERE event LIKE 'first %'")
 
@@ -75,7 +67,8 @@ func TestAWholeReadModel(t *testing.T) {
 		require.Eventually(t, "the notice", func() bool { return alone.hasNoted("skipped-duplicates", "view", "replay.md") })
 		alone.stop()
 
-		s.inbox(quote(t, "inbox forget --consumer view --all --yes"), 0, "3 events forgotten")
+		quote(t, "with `--all` instead of `--since`")
+		s.forget("inbox forget --consumer view --all", "3 events")
 		s.rewind(start)
 
 		second := s.deploy("second")

@@ -107,18 +107,52 @@ func (s *service) requireView(effects ...string) {
 	s.db.RequireOnce(s.t, effects...)
 }
 
-func (s *service) inbox(line string, wantCode int, wantText string) {
+// inbox runs a command that must have this result, and returns its output.
+func (s *service) inbox(line string, wantCode int, wantText string) string {
 	s.t.Helper()
 
+	code, told := s.try(line)
+	if code != wantCode || !strings.Contains(told, wantText) {
+		s.t.Fatalf("%s: got the exit code %d, want %d and %q\n%s", line, code, wantCode, wantText, told)
+	}
+
+	return told
+}
+
+func (s *service) try(line string) (code int, told string) {
 	env := map[string]string{"INBOX_DSN": s.db.DSN, "INBOX_TABLE": s.db.Inbox()}
 	getenv := func(name string) string { return env[name] }
 
 	var out, complaints bytes.Buffer
 
-	code := cli.Run(s.t.Context(), strings.Fields(line)[1:], getenv, new(bytes.Buffer), &out, &complaints)
-	if told := out.String() + complaints.String(); code != wantCode || !strings.Contains(told, wantText) {
-		s.t.Fatalf("%s: got the exit code %d, want %d and %q\n%s", line, code, wantCode, wantText, told)
-	}
+	code = cli.Run(s.t.Context(), strings.Fields(line)[1:], getenv, new(bytes.Buffer), &out, &complaints)
+
+	return code, out.String() + complaints.String()
+}
+
+// count returns the page's command for a window that begins at this time, or that long ago.
+func (s *service) count(since string) string {
+	s.t.Helper()
+
+	return quote(s.t, "inbox forget --consumer view --since 2027-01-08T09:00:00Z", "2027-01-08T09:00:00Z", since)
+}
+
+// forget takes steps 2 and 3 for a window that needs no further answer, and returns the last output.
+func (s *service) forget(count, events string) string {
+	s.t.Helper()
+
+	return s.inbox(count+flagsIn(s.t, s.inbox(count, 1, events+" to forget")), 0, events+" forgotten")
+}
+
+// flagsIn returns the flags that a count tells the operator to add.
+func flagsIn(t *testing.T, told string) string {
+	t.Helper()
+
+	quote(t, "Add the flags that it prints.")
+	require.Contains(t, told, ", add: ")
+	_, flags, _ := strings.Cut(told, ", add:")
+
+	return flags
 }
 
 func (d *deployment) noteAcks(next message.HandlerFunc) message.HandlerFunc {
