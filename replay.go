@@ -39,10 +39,12 @@ type Window struct {
 
 	// Unfinished decides about stored messages, and dead letters that block their key. If they are kept, they run before
 	// the replayed events. If they are deleted, they run in their place, but are lost unless the replay brings them.
-	// Unpublished outputs, leased messages and edited messages are never deleted: let them finish, or keep them.
+	// Unpublished outputs, leased or edited messages, and messages outside the window are never deleted: let them finish,
+	// or keep them. The choice is also needed for the messages that were received before Since.
 	Unfinished Choice
-	// Results decides about the results of [Once]. If they are kept, the replay skips these functions, with any write in
-	// them. If they are deleted, it repeats their calls.
+	// Results decides about the results of [Once]. If they are deleted, the replay repeats the calls. If they are kept, it
+	// skips the functions that have saved them, with any write in these functions. Kept results expire one retention after
+	// their call, and a second call cannot delete them before the replay.
 	Results Choice
 
 	// CountOnly makes ForgetWindow change nothing, and report what it would forget.

@@ -175,8 +175,10 @@ func (a *app) askAbout(u bridge.Undecided) {
 
 	ask(u.Stored, "stored message", ": add --unfinished delete if the topic still has them, so that they run in their place. "+
 		"With --unfinished keep, they run before the replayed events")
-	ask(u.Undeletable, "leased or edited message", ": let the service finish them, and stop it again; "+
+	ask(u.Undeletable, "leased or edited message", ": requeue any that are dead, let the service finish them, and stop it again; "+
 		"a killed process's lease ends by itself. Or add --unfinished keep")
+	ask(u.Outside, "stored message", " outside the window would run before the replayed events: "+
+		"widen the window, let the service finish them, or add --unfinished keep")
 	ask(u.Unpublished, "event", " with unpublished messages: run the service for a minute, so that it publishes them, "+
 		"and discard what inbox unpublished then lists. With --unfinished keep, the replay skips these events")
 	ask(u.WithResults, "event", " with results of Once: add --results keep, so that the replay skips these steps "+

@@ -24,15 +24,17 @@ type Window struct {
 	Since, Until     store.Time
 }
 
+func (w Window) hasNamesOf(e Entry) bool {
+	return e.Event.Consumer == w.Consumer && (w.Source == "" || e.Event.Source == w.Source)
+}
+
 func (w Window) has(e Entry) bool {
 	at := store.Time(e.ProcessedAt.UnixMicro())
 	if e.ProcessedAt.IsZero() {
 		at = store.Time(e.ReceivedAt.UnixMicro())
 	}
 
-	isOfSource := w.Source == "" || e.Event.Source == w.Source
-
-	return e.Event.Consumer == w.Consumer && isOfSource && w.Since <= at && at < w.Until
+	return w.hasNamesOf(e) && w.Since <= at && at < w.Until
 }
 
 // Choice is inbox.Choice.
@@ -59,6 +61,8 @@ type Forgetting struct {
 
 	Progress           func()
 	Selected, KeptEdit func(Entry)
+
+	outside int64 // see countOutside
 }
 
 // ErrUndecided is inbox.ErrUndecided.
@@ -69,14 +73,16 @@ type Undecided struct {
 	Stored      int64 // they need a choice for unfinished events
 	Undeletable int64 // their messages are leased or edited, and the choice is to delete
 	Unpublished int64 // they are never deleted, and the choice is not to keep
+	Outside     int64 // they are stored, but not in the window, and the choice is not to keep
 	WithResults int64 // they need a choice for results
 }
 
 func (u Undecided) Unwrap() error { return ErrUndecided }
 
 func (u Undecided) Error() string {
-	return fmt.Sprintf("%v: %d events are stored, %d leased or edited, and %d unpublished (see Window.Unfinished); "+
-		"%d have results of Once (see Window.Results)", ErrUndecided, u.Stored, u.Undeletable, u.Unpublished, u.WithResults)
+	return fmt.Sprintf("%v: %d events are stored, %d leased or edited, %d unpublished, and %d stored outside the window "+
+		"(see Window.Unfinished); %d have results of Once (see Window.Results)",
+		ErrUndecided, u.Stored, u.Undeletable, u.Unpublished, u.Outside, u.WithResults)
 }
 
 // Refusal returns an [Undecided] if the counts need a choice that is missing, or that cannot be carried out.
@@ -85,9 +91,9 @@ func (f *Forgetting) Refusal() error {
 
 	switch f.Unfinished {
 	case NoChoice:
-		u = Undecided{Stored: f.Stored, Unpublished: f.Unpublished}
+		u = Undecided{Stored: f.Stored, Unpublished: f.Unpublished, Outside: f.outside}
 	case Delete:
-		u = Undecided{Undeletable: f.Stored, Unpublished: f.Unpublished}
+		u = Undecided{Undeletable: f.Stored, Unpublished: f.Unpublished, Outside: f.outside}
 	}
 
 	if f.Results == NoChoice {
@@ -165,6 +171,12 @@ func (o *Operator) Now(ctx context.Context) (store.Time, error) {
 }
 
 func (o *Operator) runPass(ctx context.Context, f *Forgetting) error {
+	if f.CountOnly && f.Unfinished != Keep {
+		if err := o.countOutside(ctx, f); err != nil {
+			return err
+		}
+	}
+
 	return o.db.EachShard(ctx, func(shard *store.DB) error {
 		err := shard.Read(ctx, func(tx *store.Tx) error { return schema.For(shard).CheckPolicies(ctx, tx, PurgeNeeds) })
 		if err != nil {

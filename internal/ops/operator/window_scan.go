@@ -119,3 +119,26 @@ func (o *Operator) scanByTime(
 		after = page[len(page)-1]
 	}
 }
+
+// countOutside counts the unfinished events outside the window that would overtake the replay. An earlier message may wait
+// behind an event of the window. A later message matters only if the messages in front of it are deleted.
+func (o *Operator) countOutside(ctx context.Context, f *Forgetting) error {
+	const brief = true
+
+	count := func(e Entry) bool {
+		isEarlier := e.ReceivedAt.Before(f.Since.Time())
+		isWaiting := e.IsStored && e.ProcessedAt.IsZero()
+
+		if isWaiting && f.hasNamesOf(e) && !f.has(e) && (isEarlier || f.Unfinished == Delete) {
+			f.outside++
+		}
+
+		return true
+	}
+
+	if err := o.Each(ctx, Unprocessed, store.Position{}, brief, count); err != nil {
+		return err
+	}
+
+	return o.Each(ctx, BlockingDeadLetters, store.Position{}, brief, count)
+}

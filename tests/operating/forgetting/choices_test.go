@@ -116,7 +116,7 @@ func TestStoredMessagesAndResults(t *testing.T) {
 			testdb.Bury(t, s.Inbox, "view", "orders", errDeclined, message.NewMessage("blocks nothing", nil))
 			block(t, s, ids...)
 
-			requireRefusal(t, s, w, "3 events are stored, 0 leased or edited, and 0 unpublished (see Window.Unfinished); 2 have results")
+			requireRefusal(t, s, w, "3 events are stored, 0 leased or edited, 0 unpublished, and 0 stored outside the window (see Window.Unfinished); 2 have")
 			requireRefusal(t, s, choose(w, inbox.ChoiceDelete, ""), "2 have results")
 			requireRefusal(t, s, choose(w, inbox.ChoiceKeep, ""), "1 have results")
 			requireRefusal(t, s, choose(w, "", results), "3 events are stored")
@@ -132,6 +132,36 @@ func TestStoredMessagesAndResults(t *testing.T) {
 
 		require.Equal(t, "forgotten", forget(t, s, choose(w, inbox.ChoiceKeep, inbox.ChoiceKeep)), inbox.Forgotten{Events: 1, WithResults: 1, Stored: 2})
 		require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 2)
+	})
+}
+
+func TestStoredMessagesOutsideTheWindow(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "are not released by a deletion", func(t *testing.T, db *testdb.DB) {
+		s := newView(t, db)
+		block(t, s, "v1", "v2")
+		w := inbox.Window{Consumer: "view", All: true, Until: clockOf(t, s), Results: inbox.ChoiceKeep}
+
+		orders, stop := serve(t, s, func(*message.Message) error { return errDeclined })
+		orders.DeliverIDs(t, "v3")
+		stop()
+
+		requireRefusal(t, s, choose(w, inbox.ChoiceDelete, inbox.ChoiceKeep), "1 stored outside")
+
+		w.Until = time.Time{}
+		require.Equal(t, "forgotten in a wider window", forget(t, s, choose(w, inbox.ChoiceDelete, inbox.ChoiceKeep)).Events, 3)
+	})
+
+	testdb.ForEachDialect(t, "need a choice if they were received earlier", func(t *testing.T, db *testdb.DB) {
+		s := newView(t, db)
+		block(t, s, "v1", "v2", "v3")
+		w := inbox.Window{Consumer: "view", Since: clockOf(t, s)}
+		deliver(t, s, "v0")
+
+		requireRefusal(t, s, w, "2 stored outside")
+		requireRefusal(t, s, choose(w, inbox.ChoiceDelete, ""), "2 stored outside")
+		require.Equal(t, "forgotten", forget(t, s, choose(w, inbox.ChoiceKeep, "")), inbox.Forgotten{Events: 1})
 	})
 }
 
@@ -215,7 +245,6 @@ func TestAWindowOfManyPagesSelectsEachEventOnce(t *testing.T) {
 		orders, stop := serve(t, s, func(*message.Message) error { return errDeclined })
 		orders.DeliverIDs(t, want[each:]...)
 		w.Until = clock()
-		orders.DeliverIDs(t, "stored later")
 		stop()
 		add("after ")
 
@@ -227,7 +256,7 @@ func TestAWindowOfManyPagesSelectsEachEventOnce(t *testing.T) {
 			require.Equal(t, "selected", slices.Sorted(slices.Values(selected)), slices.Sorted(slices.Values(want)))
 		}
 
-		require.Equal(t, "records and messages", []int{s.Count(t, "inbox"), s.Count(t, "inbox_payloads")}, []int{2*each + 1, 1})
+		require.Equal(t, "records and messages", []int{s.Count(t, "inbox"), s.Count(t, "inbox_payloads")}, []int{2 * each, 0})
 	}
 
 	testdb.ForEachDialect(t, "in one table", func(t *testing.T, db *testdb.DB) { test(t, newView(t, db)) })
