@@ -65,14 +65,13 @@ func (tx *Tx) KeepLink(ctx context.Context, from identity.Key, l Link) error {
 	return tx.db.Ledger.KeepStep(ctx, tx, from, l.stepName(), l.To[:])
 }
 
-// LinkLetter records the link from an event, which need not be on record, to its letter. It can be repeated.
-func (tx *Tx) LinkLetter(ctx context.Context, from Event, letter identity.Key) error {
-	l := Link{letter, Collision}
+// KeepLinkOf is [Tx.KeepLink] for an event that need not be on record.
+func (tx *Tx) KeepLinkOf(ctx context.Context, from Event, l Link) error {
 	if from.ShardKey == nil {
 		return tx.KeepLink(ctx, from.Key, l)
 	}
 
-	return tx.db.cluster.sharder.KeepStepOf(ctx, tx, from, Step{l.stepName(), letter[:]})
+	return tx.db.cluster.sharder.KeepStepOf(ctx, tx, from, Step{l.stepName(), l.To[:]})
 }
 
 // ReadLinks returns the links from a key.
@@ -124,9 +123,13 @@ func (e Event) Keys() []identity.Key {
 }
 
 // MarkFormer turns the record of an event's former identity into a placeholder. The transaction must have claimed that
-// record.
+// record. The link back lets an erasure and a forgetting find the placeholder, and whatever else is under its key.
 func (tx *Tx) MarkFormer(ctx context.Context, e Event) error {
-	return tx.KeepLink(ctx, e.Former.Key, Link{e.Key, CurrentIdentity})
+	if err := tx.KeepLink(ctx, e.Former.Key, Link{e.Key, CurrentIdentity}); err != nil {
+		return err
+	}
+
+	return tx.KeepLinkOf(ctx, e, Link{e.Former.Key, FormerIdentity})
 }
 
 // PlaceholderOf reports whether a record is a placeholder, and returns the key of the event that has written it.

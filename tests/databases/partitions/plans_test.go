@@ -105,7 +105,10 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 				_, err := e.Discard(ctx, tx, keys, store.Never)
 				return err
 			},
-			"purge": func(ctx context.Context, tx *store.Tx) error { _, err := e.Purge(ctx, tx, keys, 1, store.WithSteps); return err },
+			"purge": func(ctx context.Context, tx *store.Tx) error {
+				_, err := e.Purge(ctx, tx, keys, 1, store.WithSteps)
+				return err
+			},
 			"describe": func(ctx context.Context, tx *store.Tx) error {
 				p := store.Partition{Range: s.Tables.RangeOf(today(), today().Add(day)), Bounded: true}
 				_, _, err := postgres.Engine{}.Describe(ctx, tx, p, nil)

@@ -160,7 +160,7 @@ func TestAColumnScansIntoGosUUID(t *testing.T) {
 		on(t, testdb.Postgres, "from "+kind, func(t *testing.T, s *service) {
 			query := fmt.Sprintf("SELECT %s, %[1]s, %[1]s, NULLIF(%[1]s, %[1]s)", column)
 
-			stmt, err := s.joined.PrepareContext(t.Context(), query)
+			stmt, err := s.joined.PrepareContext(t.Context(), query) //nolint:sqlclosecheck // the closure below hides the defer from it
 			require.OK(t, err)
 
 			defer stmt.Close()

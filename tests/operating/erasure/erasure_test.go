@@ -89,8 +89,9 @@ func TestErasingARefusedEvent(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "erased", n, 1)
 
-		record := testdb.Entries(t, s.Inbox, inbox.Filter{Keys: keys(s.key())})[0]
-		require.Equal(t, "the resolution", record.Resolution.Kind, inbox.ResolutionErased)
+		records := testdb.Entries(t, s.Inbox, inbox.Filter{Keys: keys(s.key())})
+		require.Equal(t, "records of the event", len(records), 1)
+		require.Equal(t, "the resolution", records[0].Resolution.Kind, inbox.ResolutionErased)
 	})
 
 	testdb.ForEachDialect(t, "reaches the event with the last of its letters", func(t *testing.T, db *testdb.DB) {
@@ -142,7 +143,7 @@ func TestErasingARefusedEvent(t *testing.T) {
 		ways["Erase"](s, s.letterOf(ann))
 
 		fixture.StartUpkeep(t, s.Inbox)
-		s.await(context.DeadlineExceeded.Error())
+		s.awaitRow("inbox_upkeep", context.DeadlineExceeded.Error())
 		require.Equal(t, "Ann's data", s.partsOf(ann), "")
 	})
 }

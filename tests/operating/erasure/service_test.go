@@ -121,20 +121,20 @@ func (s *service) store(opts ...inbox.SubscriberOption) {
 	defer running.Run(s.t, router)()
 
 	orders.Deliver(s.t, messageOf(ann))
-	s.await(ann + "error")
+	s.awaitRow("inbox_payloads", ann+"error")
 }
 
 // report lets the heartbeat store the error of a failing event, and then stops the process, whose heartbeat stays.
 func (s *service) report() {
 	defer fixture.StartUpkeep(s.t, s.Inbox)()
 
-	require.Eventually(s.t, "the error in a heartbeat", func() bool {
-		return slices.ContainsFunc(s.rowsWith(ann+"error"), func(row string) bool { return strings.HasPrefix(row, "inbox_upkeep:") })
-	})
+	s.awaitRow("inbox_upkeep", ann+"error")
 }
 
-func (s *service) await(marker string) {
-	require.Eventually(s.t, marker, func() bool { return len(s.rowsWith(marker)) > 0 })
+func (s *service) awaitRow(table, text string) {
+	require.Eventually(s.t, text+" in "+table, func() bool {
+		return slices.ContainsFunc(s.rowsWith(text), func(row string) bool { return strings.HasPrefix(row, table+":") })
+	})
 }
 
 func (s *service) rowsWith(marker string) []string {

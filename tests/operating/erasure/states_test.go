@@ -192,6 +192,14 @@ var states = map[string]state{
 
 		return keys(s.key())
 	}},
+	"poisoned under a former identity, and then dead": {has: refusedData, options: []inbox.Option{fromRenamed}, arrange: func(s *service) []inbox.Key {
+		old := s.oldProcess()
+		require.ErrorNames(s.t, old.deliver(messageOf(ann), fail), "no account")
+		old.report()
+		s.store(inbox.WithMaxAttempts(1))
+
+		return keys(s.key())
+	}},
 	"handled by an old process, with a letter": {has: letterData + " result output", options: []inbox.Option{fromRenamed}, arrange: func(s *service) []inbox.Key {
 		old := s.oldProcess()
 		old.handle(ann)
