@@ -21,6 +21,15 @@ var purges = []contract{
 		rows:     append(retained(untimed, deleted), row{"with a time in its key", processed + outputs + step, unchanged}),
 	},
 	{
+		sentence: "purges an event, but not its steps",
+		when: once(func(w *world, tx *store.Tx) (store.Keys, error) {
+			_, err := w.Purge(w.ctx, tx, w.keys(), w.cutoff(), store.WithoutSteps)
+
+			return nil, err
+		}),
+		rows: retained("", deleted+step),
+	},
+	{
 		sentence: "finds expired events after a key",
 		when:     once(scanByKey),
 		rows: slices.Concat(

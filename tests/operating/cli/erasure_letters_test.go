@@ -50,7 +50,7 @@ func newLettersStation(t *testing.T, db *testdb.DB) lettersStation {
 	return s
 }
 
-// orphan leaves a collision letter whose event has been purged, and returns the letter's key.
+// orphan leaves a collision letter whose event an older version has purged with its link, and returns the letter's key.
 func (s lettersStation) orphan(t *testing.T, consumer, id, payload string) inbox.Key {
 	t.Helper()
 
@@ -65,6 +65,8 @@ func (s lettersStation) orphan(t *testing.T, consumer, id, payload string) inbox
 
 		return s.entryOf(t, key).State == ""
 	})
+
+	s.Exec(t, "DELETE FROM "+s.Table("inbox_steps")+" WHERE step LIKE '%(collision)'")
 
 	dead := testdb.Dead(t, s.ib)
 
