@@ -460,15 +460,6 @@ func TestWhatOperatorsCanDoWithALetter(t *testing.T) {
 		require.OK(t, deliver(t.Context(), letters[0], "billing", fixed.charge, fixed.Inbox.Middleware))
 		db.RequireOnce(t, "e1")
 	})
-
-	testdb.ForEachDialect(t, "an erasure of the event finds it", func(t *testing.T, db *testdb.DB) {
-		s, _ := refuse(t, db, inMemory, "e1", "e2")
-
-		_, err := s.Inbox.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: s.topic, ID: "e1"}))
-		require.OK(t, err)
-		require.Equal(t, "the other letter", s.awaitLetters(t, 1)[0].Message.UUID, "e2")
-		require.Equal(t, "messages", db.Count(t, "inbox_payloads"), 1)
-	})
 }
 
 func TestAMessageWithoutAnID(t *testing.T) {

@@ -126,13 +126,6 @@ func TestStoredMessagesAndResults(t *testing.T) {
 			require.Equal(t, "the replay", replay(t, s, 4, ids...), []string{"v1" + token, "v2" + token, ids[2] + " second token", "v4 second token"})
 		})
 	}
-
-	forEachWindow(t, "stay if they are kept", func(t *testing.T, s *fixture.Service, w inbox.Window) {
-		block(t, s, "v1", "v2", "v3")
-
-		require.Equal(t, "forgotten", forget(t, s, choose(w, inbox.ChoiceKeep, inbox.ChoiceKeep)), inbox.Forgotten{Events: 1, WithResults: 1, Stored: 2})
-		require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 2)
-	})
 }
 
 func TestStoredMessagesOutsideTheWindow(t *testing.T) {

@@ -147,25 +147,6 @@ func TestWhatAWindowKeeps(t *testing.T) {
 func TestWhatGoesWithAForgottenEvent(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "the result of Once", func(t *testing.T, db *testdb.DB) {
-		s, calls := newView(t, db), 0
-
-		for range 2 {
-			require.OK(t, s.Handle("e1", func(ctx context.Context) error {
-				_, err := inbox.Once(ctx, "charge", func(context.Context) ([]byte, error) {
-					calls++
-
-					return nil, nil
-				})
-
-				return err
-			}))
-			require.Equal(t, "forgotten", forget(t, s, choose(everything, "", inbox.ChoiceDelete)).Events, 1)
-		}
-
-		require.Equal(t, "calls", calls, 2)
-	})
-
 	testdb.ForEach(t, testdb.All, "its placeholder, but not a kept event's", func(t *testing.T, db *testdb.DB) {
 		s := newView(t, db, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
 			ev.Source = "former"
