@@ -167,7 +167,7 @@ func (o *Operator) followLinks(ctx context.Context, keys []identity.Key) (reache
 		reached = append(reached, keys...)
 
 		links, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]store.Link, error) {
-			byKey, err := o.linksFrom(ctx, tx, keys)
+			byKey, err := o.liveLinksFrom(ctx, tx, keys)
 
 			var links []store.Link
 			for _, key := range keys {
@@ -201,6 +201,40 @@ func (o *Operator) followLinks(ctx context.Context, keys []identity.Key) (reache
 	}
 
 	return reached, letters, nil
+}
+
+// liveLinksFrom is linksFrom without the links to a former identity that has become another event's. Several events may
+// have the same former identity, and a purge deletes the placeholder of an unfinished event.
+func (o *Operator) liveLinksFrom(
+	ctx context.Context, tx *store.Tx, keys []identity.Key,
+) (map[identity.Key][]store.Link, error) {
+	links, err := o.linksFrom(ctx, tx, keys)
+	if err != nil {
+		return nil, err
+	}
+
+	for key, own := range links {
+		i := slices.IndexFunc(own, func(l store.Link) bool { return l.Relation == store.FormerIdentity })
+		if i < 0 {
+			continue
+		}
+
+		former, err := o.db.Ledger.Record(ctx, tx, own[i].To, store.WithoutOutputs)
+		if err != nil {
+			return nil, err
+		}
+
+		owner, _, err := tx.PlaceholderOf(ctx, own[i].To)
+		if err != nil {
+			return nil, err
+		}
+
+		if former.Known && owner != key {
+			links[key] = slices.Delete(own, i, i+1)
+		}
+	}
+
+	return links, nil
 }
 
 // linksFrom returns the links from each key. A key needs no record for that: a refused event has none.

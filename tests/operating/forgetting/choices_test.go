@@ -163,12 +163,14 @@ func TestWhatAWindowNeverDeletes(t *testing.T) {
 
 	forEachWindow(t, "unpublished outputs, until they are discarded", func(t *testing.T, s *fixture.Service, w inbox.Window) {
 		fixture.NewInvoicing(t, s.Inbox).LeaveUnsent(t, "e1")
+		require.Eventually(t, "the publisher's error is saved", func() bool {
+			return len(testdb.Entries(t, s.Inbox, inbox.Filter{Unpublished: true})) == 1
+		})
+
 		requireRefusal(t, s, w, "1 unpublished")
 		requireRefusal(t, s, choose(w, inbox.ChoiceDelete, ""), "1 unpublished")
 
-		s.SetDuration(t, "Resend", time.Nanosecond) // only overdue outputs can be discarded
-
-		_, err := newView(t, s.DB).Inbox.Discard(t.Context(), keyOf("e1"))
+		_, err := s.Inbox.Discard(t.Context(), keyOf("e1"))
 		require.OK(t, err)
 		require.Equal(t, "forgotten", forget(t, s, w), inbox.Forgotten{Events: 1})
 		require.Equal(t, "steps", s.Count(t, "inbox_steps"), 0)
