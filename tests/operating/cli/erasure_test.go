@@ -2,7 +2,6 @@ package cli_test
 
 import (
 	"context"
-	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,50 +20,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
-
-// dump returns the contents of all tables in the station's schema.
-func (s *station) dump(t testing.TB) string {
-	t.Helper()
-
-	tables := "SELECT table_name FROM information_schema.tables WHERE table_schema = '" + s.Schema + "'"
-	if s.Engine.Dialect == inbox.SQLite {
-		tables = "SELECT name FROM sqlite_master WHERE type = 'table'"
-	}
-
-	var all strings.Builder
-	for _, table := range s.Lines(t, tables) {
-		s.dumpTable(t, &all, table)
-	}
-
-	return all.String()
-}
-
-func (s *station) dumpTable(t testing.TB, to *strings.Builder, table string) {
-	t.Helper()
-
-	rows, err := s.QueryContext(t.Context(), "SELECT * FROM "+s.Table(table))
-	require.OK(t, err)
-
-	defer rows.Close()
-
-	columns, err := rows.Columns()
-	require.OK(t, err)
-
-	for rows.Next() {
-		values, targets := make([]sql.NullString, len(columns)), make([]any, len(columns))
-		for i := range values {
-			targets[i] = &values[i]
-		}
-
-		require.OK(t, rows.Scan(targets...))
-
-		for _, value := range values {
-			to.WriteString(value.String + "\n")
-		}
-	}
-
-	require.OK(t, rows.Err())
-}
 
 // poison fails an event under the middleware after a call of Once. SQLite does not allow that call.
 func (s *station) poison(t testing.TB, id, step, result string) {
@@ -121,7 +76,7 @@ func TestAnErasureRequest(t *testing.T) {
 		out, _ := s.run(t, done, "search", name)
 		require.Contains(t, strings.Join(strings.Fields(out), " "),
 			"message event escaped", "metadata event addressed", "last error event failed", "history event retried")
-		require.Contains(t, s.dump(t), name)
+		require.Contains(t, s.Dump(t), name)
 
 		dead := inbox.MessageQuery{State: inbox.StateDead, Payload: name}
 		require.Equal(t, "exact matches", len(s.searchOneByOne(t, dead)), 0)
@@ -134,7 +89,7 @@ func TestAnErasureRequest(t *testing.T) {
 		requireLine(t, complaint, "no dead letter matches")
 
 		(&scene{station: s}).shell(t, "inbox search '"+name+"' --json | inbox erase - --yes")
-		require.Lacks(t, s.dump(t), "Sons")
+		require.Lacks(t, s.Dump(t), "Sons")
 		s.run(t, negative, "search", name)
 		require.Equal(t, "the other event", s.searchOneByOne(t, inbox.MessageQuery{Payload: "李"}), []string{"other: message"})
 	})
@@ -144,7 +99,7 @@ func TestAnErasureRequest(t *testing.T) {
 		s.fail(t, "e1")
 		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: brokerIsDown}), []string{"e1: last error"})
 		s.run(t, done, "erase", "e1", "--yes")
-		require.Lacks(t, s.dump(t), brokerIsDown)
+		require.Lacks(t, s.Dump(t), brokerIsDown)
 	})
 }
 
@@ -165,7 +120,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 			fail(t, s, id)
 		}
 
-		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.Dump(t), "ann@") })
 
 		_, err := newStation(t, db).ib.Erase(t.Context(), keyIn("billing", "unlisted"))
 		require.OK(t, err)
@@ -173,12 +128,12 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		args := []string{"erase", "ann", "--consumer=billing", "--source=orders", "--yes"}
 		out, _ := s.run(t, done, args...)
 		requireLine(t, out, "1 erased")
-		require.Lacks(t, s.dump(t), "ann@")
+		require.Lacks(t, s.Dump(t), "ann@")
 
 		stop() // writes another heartbeat
-		require.Lacks(t, s.dump(t), "ann@")
-		require.Lacks(t, s.dump(t), "unlisted@")
-		require.Contains(t, s.dump(t), "e1@", "e4@")
+		require.Lacks(t, s.Dump(t), "ann@")
+		require.Lacks(t, s.Dump(t), "unlisted@")
+		require.Contains(t, s.Dump(t), "e1@", "e4@")
 
 		_, complaint := s.run(t, negative, args...)
 		require.Lacks(t, complaint, "--")
@@ -187,7 +142,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 	testdb.ForEach(t, allDialects, "is advised if the id names another consumer's record", func(t *testing.T, db *testdb.DB) {
 		s, stop := startMiddlewareAlone(t, db)
 		fail(t, s, "ann")
-		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "ann@") })
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.Dump(t), "ann@") })
 		stop()
 
 		mailer := newStation(t, db, fixture.Consumer("mailer"))
@@ -198,7 +153,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 
 		_, complaint = s.run(t, done, "erase", "ann", keyOf("ann"), "--yes")
 		require.Lacks(t, complaint, "that key too")
-		require.Lacks(t, s.dump(t), "ann@")
+		require.Lacks(t, s.Dump(t), "ann@")
 	})
 
 	// startFailing returns a process whose heartbeat has a full list.
@@ -210,7 +165,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 			fail(t, s, id)
 		}
 
-		require.Eventually(t, "the errors are reported", func() bool { return strings.Contains(s.dump(t), "e5@") })
+		require.Eventually(t, "the errors are reported", func() bool { return strings.Contains(s.Dump(t), "e5@") })
 
 		return s, stop
 	}
@@ -230,7 +185,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		processes, err := s.ib.Processes(t.Context())
 		require.OK(t, err)
 		require.Equal(t, "failing events", len(processes[0].Failing), 4)
-		require.Lacks(t, s.dump(t), "e1@")
+		require.Lacks(t, s.Dump(t), "e1@")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "needs a frozen process only for its own errors", func(t *testing.T, db *testdb.DB) {
@@ -260,7 +215,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 		s.process(t, "e1", "e2", "e3", "e4", "e5")
 
 		stop()
-		require.Lacks(t, s.dump(t), "example.com")
+		require.Lacks(t, s.Dump(t), "example.com")
 	})
 
 	testdb.ForEach(t, allDialects, "follows the search's advice for an ended process", func(t *testing.T, db *testdb.DB) {
@@ -271,7 +226,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 			fail(t, s, id)
 		}
 
-		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "e3@") })
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.Dump(t), "e3@") })
 		stop()
 
 		for _, text := range []string{"e1@", "e2@", "e3@"} {
@@ -283,7 +238,7 @@ func TestErasingAnErrorFromTheHeartbeat(t *testing.T) {
 			s.run(t, done, strings.Fields(command)...)
 		}
 
-		require.Lacks(t, s.dump(t), "example.com")
+		require.Lacks(t, s.Dump(t), "example.com")
 	})
 }
 
@@ -319,7 +274,7 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		}
 
 		s.run(t, done, "erase", "e2", "--consumer=billing", "--source=orders", "--yes")
-		require.Lacks(t, s.dump(t), "receipt")
+		require.Lacks(t, s.Dump(t), "receipt")
 	})
 
 	testdb.ForEach(t, withOnce, "works in the console", func(t *testing.T, db *testdb.DB) {
@@ -334,7 +289,7 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 
 		form := keysField(send(pages, http.MethodGet, "/search?payload=receipt", "").Body.String())
 		require.Contains(t, send(pages, http.MethodPost, "/erase", form).Header().Get("Location"), "erased=1")
-		require.Lacks(t, s.dump(t), "receipt")
+		require.Lacks(t, s.Dump(t), "receipt")
 	})
 
 	testdb.ForEach(t, withOnce, "starts from the same results in both tools", func(t *testing.T, db *testdb.DB) {
@@ -365,11 +320,11 @@ func TestErasingAPoisonedEvent(t *testing.T) {
 		refund := message.NewMessage("e1", nil)
 		refund.Metadata.Set("from", "refunds")
 		require.ErrorNames(t, fixture.Handle(s.ib, refund, func(context.Context) error { return errors.New("no account") }), "no account")
-		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.dump(t), "no account") })
+		require.Eventually(t, "the error is reported", func() bool { return strings.Contains(s.Dump(t), "no account") })
 
 		_, complaint := s.run(t, usage, "erase", "e1", "--consumer=billing", "--yes")
 		require.Contains(t, complaint, "is ambiguous", `source "refunds"`)
-		require.Contains(t, s.dump(t), "receipt", "no account")
+		require.Contains(t, s.Dump(t), "receipt", "no account")
 	})
 }
 
@@ -430,12 +385,12 @@ func TestErasingAPoisonedEventWhoseNamesDoNotGiveItsKey(t *testing.T) {
 					s.poison(t, id, "charge", "receipt")
 				}
 
-				require.Eventually(t, "the errors are reported", func() bool { return strings.Count(s.dump(t), "declined") == len(c.ids) })
+				require.Eventually(t, "the errors are reported", func() bool { return strings.Count(s.Dump(t), "declined") == len(c.ids) })
 				stop()
 
 				erase(t, s, c.ids)
 				require.Equal(t, "results", db.Count(t, "inbox_steps"), 0)
-				require.Lacks(t, s.dump(t), "declined")
+				require.Lacks(t, s.Dump(t), "declined")
 			})
 		}
 	}

@@ -177,8 +177,8 @@ func TestCompletingAnErasure(t *testing.T) {
 		require.Contains(t, out, keyOf("ann"), keyOf("joann"))
 
 		s.run(t, done, "erase", keyOf("ann"), "--yes")
-		require.Lacks(t, s.dump(t), "<ann@")
-		require.Contains(t, s.dump(t), "joann@")
+		require.Lacks(t, s.Dump(t), "<ann@")
+		require.Contains(t, s.Dump(t), "joann@")
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "fails if the poisoned message is kept and returns", func(t *testing.T, db *testdb.DB) {
@@ -186,10 +186,10 @@ func TestCompletingAnErasure(t *testing.T) {
 		s.poison(t, "deleted", "charge", "receipt for Ann")
 		s.poison(t, "kept", "charge", "receipt for Bob")
 		s.run(t, done, "erase", keyOf("deleted"), keyOf("kept"), "--yes")
-		require.Lacks(t, s.dump(t), "receipt for")
+		require.Lacks(t, s.Dump(t), "receipt for")
 
 		s.poison(t, "kept", "charge", "receipt for Bob")
-		require.Contains(t, s.dump(t), "receipt for Bob")
+		require.Contains(t, s.Dump(t), "receipt for Bob")
 	})
 
 	testdb.ForEach(t, pgxAndSQLite, "spares a collision letter that was requeued first", func(t *testing.T, db *testdb.DB) {
