@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270109163950-2c4dd5290128
+	github.com/watermill-inbox/inbox v0.0.0-20270109221142-12b34399a47e
 	modernc.org/sqlite v1.64.0
 )
 
