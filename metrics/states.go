@@ -7,6 +7,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
+	"github.com/watermill-inbox/inbox/internal/bridge/figures"
 )
 
 // states exports the verdicts of [inbox.Inbox.Health].
@@ -56,7 +57,7 @@ func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
 		ch <- prometheus.MustNewConstMetric(s.state, prometheus.GaugeValue, 1, labels[:]...)
 	}
 
-	ch <- prometheus.MustNewConstMetric(s.scalesToZero, prometheus.GaugeValue, oneIf(allMarked))
+	ch <- prometheus.MustNewConstMetric(s.scalesToZero, prometheus.GaugeValue, figures.OneIf[float64](allMarked))
 }
 
 // ownConsumers returns the consumers in this process's heartbeats.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/watermill-inbox/inbox/internal/bridge/figures"
 )
 
 // Subscriber reports whether it can receive messages. The subscribers of brokers/amqp, brokers/kafka and brokers/nats
@@ -64,7 +66,7 @@ func (s *subscribers) Collect(ch chan<- prometheus.Metric) {
 
 	for consumer, sub := range watched {
 		asking.Go(func() {
-			ch <- prometheus.MustNewConstMetric(s.ready, prometheus.GaugeValue, oneIf(sub.Ready(ctx) == nil), consumer)
+			ch <- prometheus.MustNewConstMetric(s.ready, prometheus.GaugeValue, figures.OneIf[float64](sub.Ready(ctx) == nil), consumer)
 		})
 	}
 

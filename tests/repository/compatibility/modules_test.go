@@ -23,7 +23,7 @@ func TestSideModulesImportOnlyTheBridge(t *testing.T) {
 
 	for line := range strings.Lines(run(t, top, "go", append(list, packagePatterns(sideModules(t, "HEAD"))...)...)) {
 		importer, imported, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if strings.HasPrefix(imported, root+"/internal/") && imported != root+"/internal/bridge" {
+		if strings.HasPrefix(imported, root+"/internal/") && !strings.HasPrefix(imported, root+"/internal/bridge") {
 			t.Errorf("%s imports %s; use the public API or internal/bridge", importer, imported)
 		}
 	}
