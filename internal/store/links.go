@@ -29,9 +29,9 @@ const (
 	CurrentIdentity Relation = " (current identity)"
 	// FormerIdentity leads from the current key to the placeholder, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
-	// Collision leads to a letter: that of a duplicate with another payload, or that of a refused event. Such a link
+	// Letter leads to a letter: that of a duplicate with another payload, or that of a refused event. Such a link
 	// outlasts its event's record for as long as the letter is on record, see [LetterLinks].
-	Collision Relation = " (collision)"
+	Letter Relation = " (collision)"
 	// PoisonCopy leads to the record that keeps a dead letter's copy until it is published, see inbox.WithPoisonQueue.
 	PoisonCopy Relation = " (poison copy)"
 )
@@ -42,7 +42,7 @@ const (
 const LinkPrefix = "\tsame event as "
 
 // LetterLinks is a pattern of LIKE for the names of the links to letters. It has no quotes.
-const LetterLinks = LinkPrefix + "%" + string(Collision)
+const LetterLinks = LinkPrefix + "%" + string(Letter)
 
 func (l Link) stepName() string { return LinkPrefix + l.To.Hex() + string(l.Relation) }
 

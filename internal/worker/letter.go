@@ -15,13 +15,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// collision is a message that has the id of a recorded event, but another payload. Its letter gets no poison copy,
-// which would announce the recorded event as failed.
-type collision struct {
-	event  store.Event
-	letter queue.Arrival
-	topic  string
-	queue  identity.Key
+// letter keeps a message under an id of its own: a duplicate with another payload, or a refused event. It gets no
+// poison copy, which would announce the event as failed.
+type letter struct {
+	event   store.Event
+	arrival queue.Arrival
+	topic   string
+	queue   identity.Key
 
 	isOtherEvent bool // the user has said so with Settings.KeepCollisions, so the letter is an ordinary dead letter
 }
@@ -29,17 +29,17 @@ type collision struct {
 // hasLetters names the step of an event that has got a letter since its last erasure. Like a link, it is not shown.
 const hasLetters = store.LinkPrefix + "its collision letters"
 
-// newCollision gives the letter the last error why.
-func newCollision(topic string, msg *message.Message, ev store.Event, why error) collision {
-	letter := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
-	letter.ID = operator.LetterID(ev.ID, msg.Payload)
-	letter.Key = identity.KeyOf(letter.Event)
+// newLetter gives the letter the last error why.
+func newLetter(topic string, msg *message.Message, ev store.Event, why error) letter {
+	own := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
+	own.ID = operator.LetterID(ev.ID, msg.Payload)
+	own.Key = identity.KeyOf(own.Event)
 
-	return collision{
-		event:  ev,
-		letter: queue.Arrival{Event: letter, Message: withoutCredentials(msg), Refused: why},
-		topic:  topic,
-		queue:  queue.NameOf(ev.Consumer, topic),
+	return letter{
+		event:   ev,
+		arrival: queue.Arrival{Event: own, Message: withoutCredentials(msg), Refused: why},
+		topic:   topic,
+		queue:   queue.NameOf(ev.Consumer, topic),
 	}
 }
 
@@ -62,22 +62,22 @@ func withoutCredentials(msg *message.Message) *message.Message {
 	return copied
 }
 
-// storeCollision stores the letter together with a link, by which an erasure of the event finds it; see [store.Link].
+// storeLetter stores the letter together with a link, by which an erasure of the event finds it; see [store.Link].
 // It reports whether the letter is new.
-func (h Host) storeCollision(waiting, working context.Context, c collision) (isNew bool, err error) {
-	keys := []store.ShardKey{c.event.ShardKey}
+func (h Host) storeLetter(waiting, working context.Context, l letter) (isNew bool, err error) {
+	keys := []store.ShardKey{l.event.ShardKey}
 
 	err = onShard(waiting, working, h.DB, keys, func(ctx context.Context, shard *store.DB) (err error) {
 		var linkErr error
 
-		isNew, err = queue.For(shard).StoreCollision(ctx, c.queue, c.topic, c.event, c.letter, func(tx *store.Tx) (bool, error) {
-			if isWanted, err := c.check(ctx, shard, tx); err != nil || !isWanted {
+		isNew, err = queue.For(shard).StoreLetter(ctx, l.queue, l.topic, l.event, l.arrival, func(tx *store.Tx) (bool, error) {
+			if isWanted, err := l.check(ctx, shard, tx); err != nil || !isWanted {
 				return false, err
 			}
 
-			linkErr = c.link(ctx, shard, tx)
-			if linkErr == nil && !c.isOtherEvent {
-				linkErr = shard.Ledger.KeepStep(ctx, tx, c.event.Key, hasLetters, []byte{1})
+			linkErr = l.link(ctx, shard, tx)
+			if linkErr == nil && !l.isOtherEvent {
+				linkErr = shard.Ledger.KeepStep(ctx, tx, l.event.Key, hasLetters, []byte{1})
 			}
 
 			return true, linkErr
@@ -87,10 +87,10 @@ func (h Host) storeCollision(waiting, working context.Context, c collision) (isN
 		}
 
 		// A redelivery would lack the privilege too, so store the letter without its link.
-		h.Advice.WarnAlways(advice.UnlinkedCollision, linkErr, c.event.LogFields())
+		h.Advice.WarnAlways(advice.UnlinkedCollision, linkErr, l.event.LogFields())
 
-		isNew, err = queue.For(shard).StoreCollision(ctx, c.queue, c.topic, c.event, c.letter, func(tx *store.Tx) (bool, error) {
-			return c.check(ctx, shard, tx)
+		isNew, err = queue.For(shard).StoreLetter(ctx, l.queue, l.topic, l.event, l.arrival, func(tx *store.Tx) (bool, error) {
+			return l.check(ctx, shard, tx)
 		})
 
 		return err
@@ -101,40 +101,40 @@ func (h Host) storeCollision(waiting, working context.Context, c collision) (isN
 
 // link links the event to its letter. If only an old process has recorded the event, an erasure names the record under
 // the former identity, so that record gets a link too.
-func (c collision) link(ctx context.Context, shard *store.DB, tx *store.Tx) error {
-	toLetter := store.Link{To: c.letter.Key, Relation: store.Collision}
-	if err := tx.KeepLinkOf(ctx, c.event, toLetter); err != nil || c.event.Former == nil {
+func (l letter) link(ctx context.Context, shard *store.DB, tx *store.Tx) error {
+	toLetter := store.Link{To: l.arrival.Key, Relation: store.Letter}
+	if err := tx.KeepLinkOf(ctx, l.event, toLetter); err != nil || l.event.Former == nil {
 		return err
 	}
 
-	former, err := shard.Ledger.Record(ctx, tx, c.event.Former.Key, store.WithoutOutputs)
+	former, err := shard.Ledger.Record(ctx, tx, l.event.Former.Key, store.WithoutOutputs)
 	if err != nil || !former.Known {
 		return err
 	}
 
 	// A placeholder may belong to another event with the same former identity.
-	if _, isPlaceholder, err := tx.PlaceholderOf(ctx, c.event.Former.Key); err != nil || isPlaceholder {
+	if _, isPlaceholder, err := tx.PlaceholderOf(ctx, l.event.Former.Key); err != nil || isPlaceholder {
 		return err
 	}
 
-	return tx.KeepLinkOf(ctx, *c.event.Former, toLetter)
+	return tx.KeepLinkOf(ctx, *l.event.Former, toLetter)
 }
 
 // check reports whether the letter is to be stored. The resend of an erased event is not, because it would bring the
 // erased data back. The error says if the message is too large.
-func (c collision) check(ctx context.Context, shard *store.DB, tx *store.Tx) (isWanted bool, err error) {
-	if c.isOtherEvent {
+func (l letter) check(ctx context.Context, shard *store.DB, tx *store.Tx) (isWanted bool, err error) {
+	if l.isOtherEvent {
 		return true, nil
 	}
 
 	// IsErased reads a link for each letter of the event. An erasure deletes the mark, so only the first letter asks.
-	mark, err := shard.Ledger.Step(ctx, tx, c.event.Key, hasLetters)
+	mark, err := shard.Ledger.Step(ctx, tx, l.event.Key, hasLetters)
 	if err != nil {
 		return false, err
 	}
 
-	if mark == nil || c.event.Former != nil { // the erasure of a former identity leaves the mark
-		if isErased, err := operator.For(shard).IsErased(ctx, tx, c.event); err != nil || isErased {
+	if mark == nil || l.event.Former != nil { // the erasure of a former identity leaves the mark
+		if isErased, err := operator.For(shard).IsErased(ctx, tx, l.event); err != nil || isErased {
 			return false, err
 		}
 	}
@@ -146,5 +146,5 @@ func (c collision) check(ctx context.Context, shard *store.DB, tx *store.Tx) (is
 		return false, err
 	}
 
-	return true, limit.check(c.letter.Message)
+	return true, limit.check(l.arrival.Message)
 }

@@ -19,10 +19,10 @@ const maxLetterWriters = 4
 
 // KeepRefused stores the letter of a refused event. It only logs an error, because the message has failed anyway.
 func (w *Workers) KeepRefused(r process.Refused) {
-	c := w.newRefusalLetter(r)
+	l := w.newRefusalLetter(r)
 
 	// A GoChannel repeats a nacked message at once, which must not become a loop of writes.
-	if w.keptLetters.Age(c.letter.Key) < w.host.DB.Timing.Refusal {
+	if w.keptLetters.Age(l.arrival.Key) < w.host.DB.Timing.Refusal {
 		return
 	}
 
@@ -31,8 +31,8 @@ func (w *Workers) KeepRefused(r process.Refused) {
 		defer w.letterWriters.Release(1)
 	}
 
-	isNew, err := w.host.storeCollision(waiting, context.WithoutCancel(r.Context), c)
-	fields := r.Event.LogFields().Add(watermill.LogFields{"letter": c.letter.Key.String()})
+	isNew, err := w.host.storeLetter(waiting, context.WithoutCancel(r.Context), l)
+	fields := r.Event.LogFields().Add(watermill.LogFields{"letter": l.arrival.Key.String()})
 
 	if err != nil {
 		advice.UnstoredMessage.Log(w.host.Logger, err, fields)
@@ -40,16 +40,16 @@ func (w *Workers) KeepRefused(r process.Refused) {
 		return
 	}
 
-	w.keptLetters.Add(c.letter.Key)
+	w.keptLetters.Add(l.arrival.Key)
 
 	if isNew {
 		advice.RefusedLetter.Note(w.host.Logger, fields)
 	}
 }
 
-// newRefusalLetter returns a collision whose letter has the message as it was delivered, so that publishing it again
+// newRefusalLetter returns a letter that has the message as it was delivered, so that publishing it again
 // passes the service's middlewares.
-func (w *Workers) newRefusalLetter(r process.Refused) collision {
+func (w *Workers) newRefusalLetter(r process.Refused) letter {
 	ev := r.Event
 
 	// As with a collision, another payload may be another event, and so gets another letter. The prefix keeps the letter
@@ -60,7 +60,7 @@ func (w *Workers) newRefusalLetter(r process.Refused) collision {
 	case ev.ID == "":
 		content = fmt.Appendf(content, "%q %s", r.Message.UUID, r.Message.Payload)
 		_ = w.host.SetShardKey(&ev, r.Message) // without a key, the letter goes to the home shard
-	case w.host.SkipsCollisions(ev.Source):
+	case w.host.Restamps(ev.Source):
 		ev.Fingerprint = 0
 	default:
 		content = append(content, r.Message.Payload...)
@@ -68,12 +68,12 @@ func (w *Workers) newRefusalLetter(r process.Refused) collision {
 
 	why := fmt.Errorf("%w: %w", operator.ErrRefusedEvent, r.Why)
 
-	c := newCollision(message.SubscribeTopicFromCtx(r.Context), r.Delivered, ev, why)
-	c.letter.ID = operator.LetterID(ev.ID, content)
-	c.letter.Key = identity.KeyOf(c.letter.Event.Event)
-	c.letter.Fingerprint = ev.Fingerprint
-	c.letter.Mark = operator.RefusalMark
-	c.queue = queue.NameOfRefusals(ev.Consumer)
+	l := newLetter(message.SubscribeTopicFromCtx(r.Context), r.Delivered, ev, why)
+	l.arrival.ID = operator.LetterID(ev.ID, content)
+	l.arrival.Key = identity.KeyOf(l.arrival.Event.Event)
+	l.arrival.Fingerprint = ev.Fingerprint
+	l.arrival.Mark = operator.RefusalMark
+	l.queue = queue.NameOfRefusals(ev.Consumer)
 
-	return c
+	return l
 }

@@ -12,7 +12,7 @@ import (
 // A step is a named value that is stored with an event, such as the result of an external call in inbox.Once. See
 // [store.Step].
 
-// isNoLetterLink is the condition for the steps that go with their event's record; see [store.Collision].
+// isNoLetterLink is the condition for the steps that go with their event's record; see [store.Letter].
 const isNoLetterLink = `step NOT LIKE '` + store.LetterLinks + `'`
 
 // Steps returns an event's steps, oldest first.

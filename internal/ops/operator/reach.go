@@ -194,7 +194,7 @@ func (o *Operator) followLinks(ctx context.Context, keys []identity.Key) (reache
 			visited[l.To] = true
 			keys = append(keys, l.To)
 
-			if l.Relation == store.Collision {
+			if l.Relation == store.Letter {
 				letters = append(letters, l.To)
 			}
 		}

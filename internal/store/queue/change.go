@@ -27,7 +27,7 @@ func ChangeMessages(
 	return changeOnShards(ctx, db, keys, nil, change)
 }
 
-// EraseMessages is like [ChangeMessages], and also excludes [Queue.StoreCollision] for the events.
+// EraseMessages is like [ChangeMessages], and also excludes [Queue.StoreLetter] for the events.
 func EraseMessages(
 	ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error),
 ) (int64, error) {

@@ -7,14 +7,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// StoreCollision stores letter, the dead letter of a message that has the id of ev but another payload, in the queue
-// with the given name. It reports whether the letter is new.
+// StoreLetter stores a collision letter of ev, or the letter of its refusal, in the queue with the given name.
+// It reports whether the letter is new.
 //
 // prepare runs first, in the same transaction. If it returns false, nothing is stored.
 //
 // The transaction excludes [EraseMessages] for ev. So either prepare sees the erasure, or the erasure sees what prepare
 // has written.
-func (q *Queue) StoreCollision(
+func (q *Queue) StoreLetter(
 	ctx context.Context, name identity.Key, topic string, ev store.Event, letter Arrival,
 	prepare func(tx *store.Tx) (bool, error),
 ) (isNew bool, err error) {

@@ -32,7 +32,7 @@ func BenchmarkALetterOfOneID(b *testing.B) {
 
 			require.OK(b, db.Store(b).Write(b.Context(), func(tx *store.Tx) (err error) {
 				for n := 1; n < letters && err == nil; n++ {
-					err = tx.KeepLink(b.Context(), event, store.Link{To: identity.KeyOf(identity.Event{ID: fmt.Sprint(n)}), Relation: store.Collision})
+					err = tx.KeepLink(b.Context(), event, store.Link{To: identity.KeyOf(identity.Event{ID: fmt.Sprint(n)}), Relation: store.Letter})
 				}
 
 				return err
