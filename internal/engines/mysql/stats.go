@@ -42,7 +42,7 @@ func (Engine) Stats(
 	}
 
 	return store.Rows(ctx, tx, operator.ScanConsumer,
-		`SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead), SUM(c.collisions), SUM(c.refusals),
+		`SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead), SUM(c.letters), SUM(c.refusals),
 			GREATEST(0,
 				COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL
 					THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
@@ -51,7 +51,7 @@ func (Engine) Stats(
 				COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
 				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting,
 				COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
-				COUNT(CASE WHEN m.collision THEN 1 END) AS collisions, COUNT(CASE WHEN m.refusal THEN 1 END) AS refusals,
+				COUNT(CASE WHEN m.letter THEN 1 END) AS letters, COUNT(CASE WHEN m.refusal THEN 1 END) AS refusals,
 				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
 				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END),
 					COUNT(*) - COUNT(m.due_at)) > ? AS cut
@@ -88,17 +88,11 @@ func listQueues(ctx context.Context, tx *store.Tx) (queues [][]byte, err error) 
 // messages in index order, so that the LIMIT also limits the rows that are read. The column ages is true for a message
 // whose age counts from its arrival, because it is neither dead nor delayed.
 const messagesToCount = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
-		` + isCollision + ` AS collision, ` + isRefusal + ` AS refusal,
+		` + operator.IsLetter + ` AS letter, ` + operator.IsRefusedLetter + ` AS refusal,
 		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
 	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
-
-// isCollision is true if the message p has the mark of a collision letter, as the letter of a refused event does too.
-const isCollision = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.CollisionMark + `%'`
-
-// isRefusal is true if the message p is the letter of a refused event.
-const isRefusal = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.RefusalMark + `%'`
 
 // Counts counts events by span and consumer. It reads the ledger, which is stored in the order of its keys, and the
 // index of processed events.

@@ -67,8 +67,8 @@ func countOf(kind string) string {
 				COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first,
 				bool_and(` + delayed + `) AS delayed,
 				min(p.not_before) AS delay_end, count(*) FILTER (WHERE p.dead_at IS NOT NULL) AS dead,
-				count(*) FILTER (WHERE ` + isCollision + `) AS collisions,
-				count(*) FILTER (WHERE ` + isRefusal + `) AS refusals,
+				count(*) FILTER (WHERE ` + operator.IsLetter + `) AS letters,
+				count(*) FILTER (WHERE ` + operator.IsRefusedLetter + `) AS refusals,
 				count(*) FILTER (WHERE p.dead_at IS NULL AND p.owner IS NOT NULL AND p.due_at > now()) AS leased,
 				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + `
 					AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE) AS waiting,
@@ -80,20 +80,14 @@ func countOf(kind string) string {
 // statsByConsumer sums the result of stats by consumer. It also takes the keys as a separate argument, because
 // otherwise it would lock all partitions.
 const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint,
-		sum(c.waiting)::bigint, sum(c.dead)::bigint, sum(c.collisions)::bigint, sum(c.refusals)::bigint,
+		sum(c.waiting)::bigint, sum(c.dead)::bigint, sum(c.letters)::bigint, sum(c.refusals)::bigint,
 		GREATEST(max((extract(epoch
 			FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
 			FILTER (WHERE c.dead = 0), 0), bool_or(c.cut)
 	FROM json_to_recordset($1::text::json)
-		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, collisions bigint,
+		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, letters bigint,
 			refusals bigint, delayed boolean, delay_end timestamptz, cut boolean)
 	JOIN {ledger} AS l ON l.key = c.key WHERE l.key = ANY($2::uuid[]) GROUP BY l.consumer ORDER BY l.consumer`
-
-// isCollision is true if the message p has the mark of a collision letter, as the letter of a refused event does too.
-const isCollision = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.CollisionMark + `%'`
-
-// isRefusal is true if the message p is the letter of a refused event.
-const isRefusal = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.RefusalMark + `%'`
 
 // Counts counts events by span and consumer. It reads the primary key for events whose keys begin with a time, and a
 // separate index for the other events.

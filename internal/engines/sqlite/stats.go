@@ -16,13 +16,13 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []oper
 	return store.Rows(ctx, tx, operator.ScanConsumer,
 		`SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
 			count(*) FILTER (WHERE state = 'waiting'), count(*) FILTER (WHERE state = 'dead'),
-			count(*) FILTER (WHERE collision), count(*) FILTER (WHERE refusal),
+			count(*) FILTER (WHERE letter), count(*) FILTER (WHERE refusal),
 			COALESCE(max({now} - since) FILTER (WHERE state <> 'dead' AND since <= {now}), 0), false
 		FROM (SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}) AS since, `+entryState+` AS state,
-				`+isCollision+` AS collision, `+isRefusal+` AS refusal
+				`+operator.IsLetter+` AS letter, `+operator.IsRefusedLetter+` AS refusal
 			FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.processed_at IS NULL
 			UNION ALL SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}), `+entryState+`,
-				`+isCollision+`, `+isRefusal+`
+				`+operator.IsLetter+`, `+operator.IsRefusedLetter+`
 			FROM {payloads} AS p JOIN {ledger} AS l ON p.key = l.key WHERE l.processed_at IS NOT NULL)
 		GROUP BY consumer ORDER BY consumer`)
 }
@@ -32,12 +32,6 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead'
 	WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
-
-// isCollision is true if the message p has the mark of a collision letter, as the letter of a refused event does too.
-const isCollision = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.CollisionMark + `%'`
-
-// isRefusal is true if the message p is the letter of a refused event.
-const isRefusal = `p.dead_at IS NOT NULL AND p.last_error LIKE '` + operator.RefusalMark + `%'`
 
 // Counts counts events by span and consumer. It reads the ledger, which is stored in the order of its keys, and the
 // index of events without a time.

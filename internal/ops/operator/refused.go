@@ -13,9 +13,6 @@ import (
 // The letter of a refused event has the form of a collision letter, and lies in a queue that no subscriber reads.
 // Nothing may run it: it would run under its own key, and its event could then run again.
 
-// ErrRefusedEvent begins the last error of such a letter, as operators see it.
-var ErrRefusedEvent = errors.New("inbox: letter of a refused event")
-
 var errEditOfRefusal = errors.New("it is the letter of a refused event, which no requeue runs; " +
 	"publish its message again under the same id")
 

@@ -29,8 +29,8 @@ type ConsumerStats struct {
 	BlockedKeys, Collisions, Refused int64
 }
 
-// ScanConsumer reads the columns consumer, received, leased, waiting, dead, the dead with [CollisionMark], the dead with
-// [RefusalMark], age of the oldest in milliseconds, and whether there are more.
+// ScanConsumer reads the columns consumer, received, leased, waiting, dead, those with [IsLetter], those with
+// [IsRefusedLetter], age of the oldest in milliseconds, and whether there are more.
 func ScanConsumer(rows *sql.Rows, c *ConsumerStats) error {
 	var oldest int64
 
