@@ -53,6 +53,8 @@ SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(
 	GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p $(PACKAGES_AT_ONCE) -count=$(COUNT) -run "$(RUN)" -timeout 30m
+# .ci/run sets TIMES to a file, in which it collects the time of each package.
+TIMED     = $(if $(TIMES),-times "$(TIMES)")
 
 .DEFAULT_GOAL = help
 .PHONY: help
@@ -75,7 +77,7 @@ test: RACE =
 test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
 test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite and NATS; needs only Go
 	@$(call install,-with nats)
-	@$(SERVERS) -with nats -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
+	@$(SERVERS) -with nats -- env $(SETTINGS) $(REPORT) $(TIMED) -note "$(FULL_ADDS)" -- \
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(or $(SUITES),$(QUICK))
 
 FULL_ADDS = make test_full adds -race, PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
@@ -84,7 +86,7 @@ FULL_ADDS = make test_full adds -race, PostgreSQL, MariaDB, RabbitMQ, Kafka, Red
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
 	@$(call install)
-	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(or $(SUITES),$(ALL))
+	@$(SERVERS) -- env $(SETTINGS) $(REPORT) $(TIMED) -- $(GO_TEST) -json $(or $(SUITES),$(ALL))
 
 .PHONY: docs
 docs: ## Check the links and code blocks of the docs

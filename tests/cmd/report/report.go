@@ -68,6 +68,7 @@ func (s suite) get(name string) *test {
 // report counts only tests without subtests, and only if they were not omitted.
 type report struct {
 	out      io.Writer
+	times    io.Writer // gets a line with the seconds and the name of each package
 	suites   map[string]suite
 	byServer map[string]int
 	passed   int
@@ -75,8 +76,8 @@ type report struct {
 	failures []string
 }
 
-func newReport(out io.Writer) *report {
-	return &report{out: out, suites: make(map[string]suite), byServer: make(map[string]int)}
+func newReport(out, times io.Writer) *report {
+	return &report{out: out, times: times, suites: make(map[string]suite), byServer: make(map[string]int)}
 }
 
 func (r *report) add(e event) {
@@ -173,6 +174,8 @@ func (r *report) fail(name string, t *test) {
 }
 
 func (r *report) endPackage(name string, s suite, seconds float64) {
+	fmt.Fprintf(r.times, "%.0f %s\n", seconds, name)
+
 	switch whole := s[""]; {
 	case whole.result == "fail":
 		for _, testName := range slices.Sorted(maps.Keys(s)) { // a panic or a timeout leaves tests unfinished

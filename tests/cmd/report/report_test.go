@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -12,7 +13,7 @@ func reportOn(pattern string, flags ...string) (string, error) {
 	var out strings.Builder
 
 	argv := append([]string{"go", "test", "-json", "-vet=off", "-count=1", "-run", pattern, "./testdata/sample"}, flags...)
-	err := run(&out, "A note.", argv)
+	err := run(newReport(&out, io.Discard), "A note.", argv)
 
 	return out.String(), err
 }
@@ -46,4 +47,17 @@ func TestReportShowsTheCauseOfAFailure(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReportKeepsTheTimeOfEachPackage(t *testing.T) {
+	t.Parallel()
+
+	var times strings.Builder
+
+	r := newReport(io.Discard, &times)
+	r.add(event{Action: "pass", Package: modulePrefix + "inbox/fast", Test: "TestFast", Elapsed: 1})
+	r.add(event{Action: "pass", Package: modulePrefix + "inbox/fast", Elapsed: 2.2})
+	r.add(event{Action: "fail", Package: modulePrefix + "inbox/slow", Elapsed: 61.7})
+
+	require.Equal(t, "times", times.String(), "2 inbox/fast\n62 inbox/slow\n")
 }
