@@ -38,10 +38,9 @@ RUN   ?= .
 WORKSPACE = $(or $(WORKSPACE_FILE),$(CURDIR)/go.work)
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing
-# of ours. Only this package of it can be left out: others have copies of generic code, which the linker may use for all, and
-# without the calls that tell about locks there, races are reported that do not exist. Compression is
-# half of the time that the archive's tests take.
-RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false
+# of ours. Only this package can be left out: others, even compress/flate, have copies of generic code, which the linker may use
+# for all. Such a copy does not tell the detector about its locks and allocations, so races are reported that do not exist.
+RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false
 # Debug information costs time to compile and to link, and stack traces do not need it.
 NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
 # The cloud SDKs are large, and the tests hardly run them. They compile faster without optimisation.
