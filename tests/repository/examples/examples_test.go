@@ -94,6 +94,7 @@ func withoutServers(t *testing.T, example, line string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), words[0], words[1:]...)
 	cmd.Dir = filepath.Join(examples, example)
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), regexp.MustCompile(`^(INBOX_\w+|DATABASE_URL|BROKER_URL)=`).MatchString)
+	cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -vet=off") // vet would analyse every dependency; the linter runs it
 
 	// Like Ctrl-C, the signal must reach the program that `go run` has started.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

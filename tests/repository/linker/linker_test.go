@@ -1,7 +1,10 @@
+//go:build linux
+
 // Package linker_test checks that programs which use the library do not become larger than necessary.
 package linker_test
 
 import (
+	"debug/elf"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,7 +22,7 @@ func TestProgramsKeepNoMethodThatNobodyCalls(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "program")
 	run(t, "go", "build", "-ldflags=-w", "-o", program, "./program")
 
-	symbols := run(t, "go", "tool", "nm", program)
+	symbols := symbolsOf(t, program)
 	if !strings.Contains(symbols, "main.report.String") {
 		t.Fatal("the program has no symbols to look for")
 	}
@@ -34,7 +37,7 @@ func TestAProgramWithoutASubscriberLacksItsCode(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "after")
 	run(t, "go", "build", "-race=false", "-ldflags=-w", "-o", program, "./after")
 
-	symbols := run(t, "go", "tool", "nm", program)
+	symbols := symbolsOf(t, program)
 	require.Equal(t, "the program has the workers' package", strings.Contains(symbols, "internal/worker."), true)
 	require.Equal(t, "the program can subscribe", strings.Contains(symbols, "worker.(*subscriber).Subscribe"), false)
 }
@@ -58,13 +61,31 @@ func TestTheLibraryAddsAboutFiveMegabytes(t *testing.T) {
 	}
 }
 
-func run(t *testing.T, name string, args ...string) string {
+// symbolsOf returns the names of a program's symbols, one on each line. `go tool nm` would first have to be compiled.
+func symbolsOf(t *testing.T, program string) string {
+	t.Helper()
+
+	file, err := elf.Open(program)
+	require.OK(t, err)
+
+	defer func() { require.OK(t, file.Close()) }()
+
+	symbols, err := file.Symbols()
+	require.OK(t, err)
+
+	var names strings.Builder
+	for _, symbol := range symbols {
+		names.WriteString(symbol.Name + "\n")
+	}
+
+	return names.String()
+}
+
+func run(t *testing.T, name string, args ...string) {
 	t.Helper()
 
 	output, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, output)
 	}
-
-	return string(output)
 }
