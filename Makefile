@@ -43,9 +43,12 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false
 # Debug information costs time to compile and to link, and stack traces do not need it.
 NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
-# The cloud SDKs are large, and the tests hardly run them. They compile faster without optimisation.
+# Inlining is almost half of the time that dependencies take to compile. It stays on in the code that the tests keep busy, and in
+# the code whose frames the library reads from a stack. The cloud SDKs are large and hardly run, so they are not optimised at all.
+INLINED   = std work modernc.org/... github.com/watermill-inbox/... github.com/ThreeDotsLabs/... github.com/jackc/... \
+	github.com/lib/... github.com/go-sql-driver/...
 CLOUD     = github.com/aws github.com/Azure cloud.google.com google.golang.org/api github.com/envoyproxy github.com/apache/arrow-go
-UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
+UNTUNED   = '-gcflags=all=-dwarf=false -l' $(INLINED:%=-gcflags=%=-dwarf=false) $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
 # often saves the compiler and the tests about 15 % of their time. Only the race detector needs a C compiler.
 SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(RACE)" CGO_ENABLED=$(if $(RACE),1,0) \
@@ -88,8 +91,9 @@ test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, wh
 	@$(SERVERS) -- env $(SETTINGS) $(REPORT) $(TIMED) -- $(GO_TEST) -json $(or $(SUITES),$(ALL))
 
 .PHONY: docs
+docs: RACE =
 docs: ## Check the links and code blocks of the docs
-	@cd tests && go test -count=1 ./repository/docs
+	@$(SETTINGS) go test -vet=off -count=1 ./tests/repository/docs
 
 .PHONY: lint
 lint: RACE =

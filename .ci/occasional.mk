@@ -88,12 +88,14 @@ bench_report: ## Generate the tables and the chart of docs/performance.md from t
 	@cd tests && go run ./bench/report
 
 .PHONY: docs_options
+docs_options: RACE =
 docs_options: ## Generate docs/options.md from the doc comments of the options
-	@cd tests && go test -vet=off -count=1 -run TestOptionsPageIsCurrent ./repository/docs -renew-options
+	@$(SETTINGS) go test -vet=off -count=1 -run TestOptionsPageIsCurrent ./tests/repository/docs -renew-options
 
 .PHONY: docs_index
+docs_index: RACE =
 docs_index: ## Generate tests/INDEX.md from the comments of the tests' packages
-	@cd tests && go test -vet=off -count=1 -run TestTheIndexOfTheTestsIsCurrent ./repository/docs -renew-index
+	@$(SETTINGS) go test -vet=off -count=1 -run TestTheIndexOfTheTestsIsCurrent ./tests/repository/docs -renew-index
 
 .PHONY: up
 up: $(SERVERS) ## Start all servers, print their addresses, and keep them until you leave the shell
