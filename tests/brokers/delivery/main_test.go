@@ -16,13 +16,14 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/servers/private"
 )
 
 func TestMain(m *testing.M) {
 	process.Main(childVariable, runChild)
 	running.SetParallel(12)
 
-	if !servers.CanStart { // the tests use the shared PostgreSQL server
+	if !private.CanStart { // the tests use the shared PostgreSQL server
 		leaks.Verify(m, leaks.OfBrokerClients()...)
 
 		return

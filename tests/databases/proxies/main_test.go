@@ -10,10 +10,11 @@ import (
 
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/servers/private"
 )
 
 func TestMain(m *testing.M) {
-	if servers.CanStart {
+	if private.CanStart {
 		if err := servers.Ensure(context.Background(), os.Stderr, "pgbouncer"); err != nil {
 			panic(err)
 		}

@@ -1,6 +1,6 @@
 //go:build linux && !sharedservers
 
-package servers
+package private
 
 // CanStart reports whether tests may start their own servers. Files with such tests have this file's build constraint.
 const CanStart = true

@@ -1,6 +1,6 @@
 //go:build !linux || sharedservers
 
-package servers
+package private
 
 // CanStart is false in this build: tests use only the servers that the environment names.
 const CanStart = false
