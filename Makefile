@@ -16,17 +16,23 @@ SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console br
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox \
 	_examples/monitoring _examples/service
-# The packages of `make test`, which check each guarantee directly. Whole services, the manual's remedies and the operators' tools
-# are left to `make test_full`. The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
-QUICK = ./tests/storing/stored ./tests/once/batching ./tests/once/conformance ./tests/once/joining ./tests/storing/onfailure \
-	./tests/once/publishing ./tests/watermill/middlewares ./tests/ordinary/poisonqueue ./tests/once/faults ./tests/databases/contract \
-	./tests/once/habits ./tests/watermill/wiring ./tests/watermill/start ./tests/brokers/delivery ./tests/once/autojoin $(UNITS)
+# The packages of `make test`: the suites with cases that need no server. The slowest come first, and a package that mostly waits
+# alternates with a package that mostly computes.
+QUICK = $(addprefix ./tests/,ordinary/remedies databases/retention storing/stored operating/cli once/batching storing/modes \
+	once/conformance storing/onfailure storing/combinations ordinary once/joining ordinary/neighbours once/publishing once/habits \
+	brokers/delivery operating/histories storing/failures watermill/middlewares brokers/retries ordinary/poisonqueue once/faults \
+	brokers/poisoning operating/risks watermill/wiring watermill/start brokers/forgetting storing/progress operating/windows \
+	operating/tracing operating/erasure once/identities ordinary/adoption operating/pages operating/tools ordinary/sharing \
+	once/autojoin watermill/returns databases/copying databases/contract watermill/examples watermill/handlertests watermill/cqrs) \
+	$(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # The default .ci/run has the race detector for these packages, whose subject is concurrency, and runs the others without it.
 RACED   = ./tests/endurance/readme ./tests/storing/stored ./tests/databases/outages ./tests/once/conformance ./tests/storing/onfailure \
 	./tests/once/joining ./tests/once/batching ./tests/once/publishing ./tests/once/autojoin ./tests/once/habits ./tests/ordinary/poisonqueue $(UNITS)
 ALL     = $(REAL:%=./%/...) $(SHORT:%=./%/...)
-UNRACED = $(filter-out $(call folders,$(RACED)),$(call folders,$(ALL)))
+# These packages test the examples' commands, the size of programs and the tests' own servers. Only `make test_full` runs them.
+WEEKLY  = ./tests/repository/examples ./tests/repository/linker ./tests/internal/servers
+UNRACED = $(filter-out $(WEEKLY) $(call folders,$(RACED)),$(call folders,$(ALL)))
 folders = $(subst $(CURDIR),.,$(shell go list -find -f '{{.Dir}}' $(1)))
 PACKAGES_AT_ONCE = 3
 # How often the targets run each test, and which. SUITES selects other packages.
@@ -76,14 +82,15 @@ install = $(SETTINGS) go build ./tests/internal/... & $(SERVERS) $(1) -install; 
 # servers. The race detector would need a C compiler. -o keeps the test binaries, so Go links only the changed ones again.
 .PHONY: test
 test: RACE =
+test: PACKAGES_AT_ONCE = 4
 test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
-test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite and NATS; needs only Go
+test: $(SERVERS) $(REPORT) ## Run the unit tests, and the suites' cases on SQLite and NATS; needs only Go
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -- env $(SETTINGS) $(REPORT) $(TIMED) -note "$(FULL_ADDS)" -- \
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(or $(SUITES),$(QUICK))
 
 FULL_ADDS = make test_full adds -race, PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
-	pairs of faults, large tables, whole services, the command line, the archive, the metrics, the examples and the docs.
+	pairs of faults, large tables, slow cases, the archive, the metrics, the examples and the docs.
 
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
@@ -106,8 +113,9 @@ lint: $(LINT) ## Check style and common mistakes in every module of the workspac
 fmt: $(LINT) ## Format every module
 	@for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(LINT)" fmt ./...) || exit 1; done
 
-# With the flags of Vitess's build, so that all tools share the standard library.
-GO_INSTALL = GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN="$(CURDIR)/bin" go install -gcflags=all=-dwarf=false -ldflags='-s -w'
+# The standard library has the flags of the tests, so it is compiled once. Only the code that does the analysis is worth inlining.
+GO_INSTALL = GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN="$(CURDIR)/bin" go install -ldflags='-s -w' '-gcflags=all=-dwarf=false -l' \
+	$(patsubst %,-gcflags=%=-dwarf=false,std golang.org/x/tools/... honnef.co/...)
 $(LINT):
 	@echo "building golangci-lint $(GOLANGCI_LINT_VERSION), some minutes"
 	$(GO_INSTALL) github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)

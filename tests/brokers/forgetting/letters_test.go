@@ -26,6 +26,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -119,11 +120,15 @@ func refuse(t *testing.T, db *testdb.DB, connect client, ids ...string) (*servic
 func TestARefusedEventHasOneLetter(t *testing.T) {
 	t.Parallel()
 
-	for name, connect := range map[string]client{
-		"a GoChannel":                        inMemory,
-		"MaxDeliver":                         withMaxDeliver,
-		"a Kafka group at the newest offset": onKafkaGroup("letters", sarama.OffsetNewest),
-	} {
+	forgetting := map[string]client{
+		"a GoChannel": inMemory,
+		"MaxDeliver":  withMaxDeliver,
+	}
+	if servers.Included(t, "kafka") {
+		forgetting["a Kafka group at the newest offset"] = onKafkaGroup("letters", sarama.OffsetNewest)
+	}
+
+	for name, connect := range forgetting {
 		testdb.ForEachDialect(t, "on "+name, func(t *testing.T, db *testdb.DB) {
 			db.SetDuration(t, "Refusal", time.Millisecond)
 
@@ -191,19 +196,25 @@ func TestARefusedEventHasOneLetter(t *testing.T) {
 func TestAnEventThatIsSafeHasNoLetter(t *testing.T) {
 	t.Parallel()
 
-	for name, c := range map[string]struct {
+	type testCase struct {
 		connect    client
 		id         string
 		isPoisoned bool
 		opts       []inbox.Option
-	}{
-		"on a durable queue":                {connect: onRabbitMQ(func(*amqp.Config) {}), id: "e1"},
-		"on a preset":                       {connect: presetWithoutRequeue(nil), id: "e1"},
+	}
+
+	cases := map[string]testCase{
 		"in the poison queue":               {connect: inMemory, id: "e1", isPoisoned: true},
 		"without an id in the poison queue": {connect: inMemory, isPoisoned: true},
 		"without an id on JetStream":        {connect: onJetStream()},
 		"or if the user wants no payloads":  {connect: inMemory, id: "e1", opts: []inbox.Option{inbox.WithoutCollisionDeadLetters()}},
-	} {
+	}
+	if servers.Included(t, "rabbitmq") {
+		cases["on a durable queue"] = testCase{connect: onRabbitMQ(func(*amqp.Config) {}), id: "e1"}
+		cases["on a preset"] = testCase{connect: presetWithoutRequeue(nil), id: "e1"}
+	}
+
+	for name, c := range cases {
 		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
 			s := newService(t, db, c.connect, c.opts...)
 			if c.isPoisoned {
@@ -471,7 +482,12 @@ func TestAMessageWithoutAnID(t *testing.T) {
 		}
 	}
 
-	for name, connect := range map[string]client{"a GoChannel": inMemory, "MaxDeliver": withMaxDeliver, "NoRequeueOnNack": withoutRequeue} {
+	forgetting := map[string]client{"a GoChannel": inMemory, "MaxDeliver": withMaxDeliver}
+	if servers.Included(t, "rabbitmq") {
+		forgetting["NoRequeueOnNack"] = withoutRequeue
+	}
+
+	for name, connect := range forgetting {
 		testdb.ForEachDialect(t, "has a letter on "+name, func(t *testing.T, db *testdb.DB) {
 			s := newService(t, db, connect)
 			s.start(t, s.charge)

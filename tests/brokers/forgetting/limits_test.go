@@ -16,6 +16,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -54,6 +55,10 @@ func newLimitedServiceOn(t *testing.T, engine testdb.Engine, maxDeliver int, opt
 func TestATransientFailureWithARefusedRecordSurvivesALimitOnTheServer(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	var calls atomic.Int32
 
 	s := newLimitedService(t, 3)
@@ -73,6 +78,10 @@ func TestATransientFailureWithARefusedRecordSurvivesALimitOnTheServer(t *testing
 
 func TestAHungCallSurvivesALimitOnTheServer(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	returnError := func(msg *message.Message) error { return msg.Context().Err() }
 
@@ -118,6 +127,10 @@ func TestAHungCallSurvivesALimitOnTheServer(t *testing.T) {
 
 func TestASlowHandlerWithAResultOfItsOwnIsCalledOnce(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	for name, c := range map[string]struct {
 		takes  time.Duration
@@ -187,6 +200,10 @@ func TestAHungCallIsNotRepeatedOnSQLite(t *testing.T) {
 func TestAnEventThatAlwaysHangsReachesThePoisonQueue(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	const unlimited = -1
 
 	s := newLimitedService(t, unlimited, inbox.WithTxTimeout(2*ackWait))
@@ -204,6 +221,10 @@ func TestAnEventThatAlwaysHangsReachesThePoisonQueue(t *testing.T) {
 // Each first call ignores its context and never returns. Without the rollback, its claim would keep every redelivery out.
 func TestAHandlerThatCanNoLongerCommitLeavesItsEventToTheRedelivery(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	for _, isStep := range []bool{false, true} {
 		t.Run(fmt.Sprint("in a step of Once: ", isStep), func(t *testing.T) {
@@ -253,6 +274,10 @@ func TestAHandlerThatCanNoLongerCommitLeavesItsEventToTheRedelivery(t *testing.T
 // A rollback at a ping would make the handler's next statement fail, and the poison queue would take that error.
 func TestAHandlerThatOutlastsAShutdownIsNotPoisoned(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	const idle = time.Second // the inbox pings four times in this period
 

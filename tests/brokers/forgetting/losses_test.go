@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -20,15 +21,21 @@ import (
 func TestARefusalNamesTheRiskThatTheInboxCanSee(t *testing.T) {
 	t.Parallel()
 
-	for name, c := range map[string]struct {
+	type testCase struct {
 		connect client
 		isRisky bool
-	}{
-		"a Kafka group at the newest offset": {onKafkaGroup("newest", sarama.OffsetNewest), true},
-		"MaxDeliver":                         {onJetStream(natsgo.MaxDeliver(4)), true},
-		"a GoChannel":                        {onGoChannel(gochannel.Config{}), true},
-		"JetStream":                          {onJetStream(), false},
-	} {
+	}
+
+	cases := map[string]testCase{
+		"MaxDeliver":  {onJetStream(natsgo.MaxDeliver(4)), true},
+		"a GoChannel": {onGoChannel(gochannel.Config{}), true},
+		"JetStream":   {onJetStream(), false},
+	}
+	if servers.Included(t, "kafka") {
+		cases["a Kafka group at the newest offset"] = testCase{onKafkaGroup("newest", sarama.OffsetNewest), true}
+	}
+
+	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
@@ -45,6 +52,10 @@ func TestARefusalNamesTheRiskThatTheInboxCanSee(t *testing.T) {
 
 func TestAKafkaGroupFromTheOldestOffsetGetsARefusedEventAfterARestart(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "kafka") {
+		return
+	}
 
 	var calls atomic.Int32
 
@@ -74,6 +85,10 @@ func TestAKafkaGroupFromTheOldestOffsetGetsARefusedEventAfterARestart(t *testing
 
 func TestAWaiverKeepsTheEventsOfAHiddenSubscriberThatForgets(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	waiver := inbox.WithoutWarnings("write-without-context", "read-without-context", "publish-without-context")
 	s, ids := newService(t, testdb.OpenWithEffects(t, testdb.PQ), hidden(onCoreNATS), waiver), running.Numbered("e%d", 10)

@@ -15,15 +15,21 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// onlyCopies are the subscribers that deliver nothing again after a shutdown.
-var onlyCopies = map[string]client{
-	"core NATS":             onCoreNATS,
-	"a wrapped subscriber":  wrapped(onCoreNATS),
-	"NoRequeueOnNack":       withoutRequeue,
-	"Redis without a group": onRedis(""),
+// onlyCopies returns the subscribers that deliver nothing again after a shutdown.
+func onlyCopies(t *testing.T) map[string]client {
+	t.Helper()
+
+	subscribers := map[string]client{"core NATS": onCoreNATS, "a wrapped subscriber": wrapped(onCoreNATS)}
+	if servers.Included(t, "rabbitmq", "redis") {
+		subscribers["NoRequeueOnNack"] = withoutRequeue
+		subscribers["Redis without a group"] = onRedis("")
+	}
+
+	return subscribers
 }
 
 // withShortGrace lets a handler's context end soon after a shutdown.
@@ -59,7 +65,7 @@ func succeed(context.Context) error { return nil }
 func TestAShutdownDoesNotGiveUpTheOnlyCopy(t *testing.T) {
 	t.Parallel()
 
-	for name, connect := range onlyCopies {
+	for name, connect := range onlyCopies(t) {
 		t.Run("a handler that finishes late commits on "+name, func(t *testing.T) {
 			t.Parallel()
 
@@ -79,6 +85,10 @@ func TestAShutdownDoesNotGiveUpTheOnlyCopy(t *testing.T) {
 			require.Equal(t, "poison copies", running.UUIDs(poisoned()), []string{"e1"})
 			s.RequireOnce(t)
 		})
+	}
+
+	if !servers.Included(t, "rabbitmq") {
+		return
 	}
 
 	t.Run("AddHandler stores an interrupted event", func(t *testing.T) {
@@ -113,6 +123,10 @@ func TestAShutdownDoesNotGiveUpTheOnlyCopy(t *testing.T) {
 
 func TestAHandlerThatSwallowsAShutdownNeedsNoFailuresOnly(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "rabbitmq") {
+		return
+	}
 
 	db, durable := withShortGrace(t), onRabbitMQ(func(*amqp.Config) {})
 

@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/clients"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -33,6 +34,10 @@ func presetWithoutRequeue(arguments amqp091.Table) client {
 
 func TestThePresetKeepsARefusedEventThatItsNackWouldDrop(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "rabbitmq") {
+		return
+	}
 
 	for name, answer := range map[string]func(*message.Message, error) error{
 		"if the handler returns the refusal": func(_ *message.Message, err error) error { return err },
@@ -67,6 +72,10 @@ func TestThePresetKeepsARefusedEventThatItsNackWouldDrop(t *testing.T) {
 
 func TestThePresetStillDropsOtherNackedEvents(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "rabbitmq") {
+		return
+	}
 
 	for name, c := range map[string]struct {
 		arguments amqp091.Table

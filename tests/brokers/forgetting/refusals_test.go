@@ -24,6 +24,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -36,15 +37,19 @@ func (s *service) chargeWithoutContext(msg *message.Message) error {
 func TestAWriteWithoutTheContextLosesNoEvent(t *testing.T) {
 	t.Parallel()
 
-	for name, connect := range map[string]client{
-		"core NATS":             onCoreNATS,
-		"a wrapped subscriber":  wrapped(wrapped(onCoreNATS)),
-		"DeliverNew":            onJetStream(natsgo.DeliverNew()),
-		"NoRequeueOnNack":       withoutRequeue,
-		"an auto-delete queue":  onRabbitMQ(func(c *amqp.Config) { c.Queue.AutoDelete = true }),
-		"Redis without a group": onRedis(""),
-		"Kafka without a group": onKafkaGroup("", sarama.OffsetNewest),
-	} {
+	forgetting := map[string]client{
+		"core NATS":            onCoreNATS,
+		"a wrapped subscriber": wrapped(wrapped(onCoreNATS)),
+		"DeliverNew":           onJetStream(natsgo.DeliverNew()),
+	}
+	if servers.Included(t, "rabbitmq", "redis", "kafka") {
+		forgetting["NoRequeueOnNack"] = withoutRequeue
+		forgetting["an auto-delete queue"] = onRabbitMQ(func(c *amqp.Config) { c.Queue.AutoDelete = true })
+		forgetting["Redis without a group"] = onRedis("")
+		forgetting["Kafka without a group"] = onKafkaGroup("", sarama.OffsetNewest)
+	}
+
+	for name, connect := range forgetting {
 		testdb.ForEachDialect(t, "on "+name, func(t *testing.T, db *testdb.DB) {
 			s, ids := newService(t, db, connect), running.Numbered("e%d", 10)
 			s.start(t, s.chargeWithoutContext)
@@ -55,16 +60,20 @@ func TestAWriteWithoutTheContextLosesNoEvent(t *testing.T) {
 		})
 	}
 
-	for name, connect := range map[string]client{
-		"JetStream":     onJetStream(),
-		"RabbitMQ":      onRabbitMQ(func(*amqp.Config) {}),
-		"a Redis group": onRedis("billing"),
+	redelivering := map[string]client{
+		"JetStream": onJetStream(),
 		"a wrapped GoChannel": wrapped(func(t *testing.T) (message.Publisher, message.Subscriber) {
 			channel := running.NewPubSub(t)
 
 			return channel, channel
 		}),
-	} {
+	}
+	if servers.Included(t, "rabbitmq", "redis") {
+		redelivering["RabbitMQ"] = onRabbitMQ(func(*amqp.Config) {})
+		redelivering["a Redis group"] = onRedis("billing")
+	}
+
+	for name, connect := range redelivering {
 		t.Run("stays refused on "+name, func(t *testing.T) {
 			t.Parallel()
 

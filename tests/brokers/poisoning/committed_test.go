@@ -27,6 +27,10 @@ func TestMain(m *testing.M) {
 func TestAnOutputWithoutAQueuePoisonsNothing(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "rabbitmq") {
+		return
+	}
+
 	preset, topic := clients.PresetOf(t, "rabbitmq"), clients.NewName()
 
 	fixture.RequireOutputsSurvive(t, preset.Publisher(t), topic, func() func() []*message.Message {
@@ -36,6 +40,10 @@ func TestAnOutputWithoutAQueuePoisonsNothing(t *testing.T) {
 
 func TestAnOutageOfRedisPoisonsNothing(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "redis") {
+		return
+	}
 
 	addr, topic := servers.Addr(t, "redis"), "receipts-"+watermill.NewShortUUID()
 

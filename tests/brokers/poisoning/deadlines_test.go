@@ -66,6 +66,10 @@ func (c copying) Subscribe(ctx context.Context, topic string) (<-chan *message.M
 func TestWebhooksThatWaitForThePoolAreNotPoisoned(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	db := testdb.OpenWithEffects(t, testdb.PQ)
 	db.SetMaxOpenConns(5)
 
@@ -104,6 +108,10 @@ func TestWebhooksThatWaitForThePoolAreNotPoisoned(t *testing.T) {
 // NServiceBus.Transport.AzureServiceBus 1043
 func TestAHungHandlerOnWatermillSQLIsPoisonedOnce(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db, topics := testdb.OpenWithEffects(t, testdb.PQ), testdb.Open(t, testdb.MySQL).DB
 	db.SetDuration(t, "Grace", time.Second)

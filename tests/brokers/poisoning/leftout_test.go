@@ -22,6 +22,10 @@ import (
 func TestABadMessageOfALeftOutHandlerIsPoisoned(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "rabbitmq", "redis", "mariadb") {
+		return
+	}
+
 	for name, connect := range map[string]func(*testing.T) (message.Publisher, message.Subscriber){
 		"RabbitMQ": connectRabbitMQ, "Redis": connectRedis, "watermill-sql": connectWatermillSQL,
 	} {

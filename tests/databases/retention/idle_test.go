@@ -1,4 +1,4 @@
-package upkeep_test
+package retention_test
 
 import (
 	"testing"
@@ -8,11 +8,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestARetentionWithoutUpkeep(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	errorsOf := func(t *testing.T, db *testdb.DB, warnAfter time.Duration) (*inbox.Inbox, func() int) {
 		t.Helper()

@@ -1,4 +1,4 @@
-package upkeep_test
+package retention_test
 
 import (
 	"context"
@@ -49,10 +49,11 @@ func TestLeader(t *testing.T) {
 
 	const leaseTime = 10 * time.Second
 
-	services := make([]*service, len(testdb.All))
-	children := make([]*process.Process, len(testdb.All))
+	engines := testdb.Included(t, testdb.All...)
+	services := make([]*service, len(engines))
+	children := make([]*process.Process, len(engines))
 
-	for i, engine := range testdb.All {
+	for i, engine := range engines {
 		db := testdb.OpenWithEffects(t, engine)
 
 		s := newService(t, db, inbox.WithRetention(time.Hour))

@@ -1,7 +1,7 @@
-// Package upkeep_test tests what Run and Purge remove and what they keep, that one process at a time does the upkeep,
+// Package retention_test tests what Run and Purge remove and what they keep, that one process at a time does the upkeep,
 // and that nobody has to wait for it. To make rows old, tests change the times in them, because the database's clock
 // cannot be changed.
-package upkeep_test
+package retention_test
 
 import (
 	"testing"

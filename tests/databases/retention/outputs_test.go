@@ -1,4 +1,4 @@
-package upkeep_test
+package retention_test
 
 import (
 	"errors"

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/eventid"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -104,6 +105,10 @@ func TestChangingTheRetentionAndTheAgeLimit(t *testing.T) {
 // The test follows "What is deleted" in docs/retention.md.
 func TestALongerRetentionNeedsItsOwnTable(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := testdb.OpenWithEffects(t, testdb.PGX)
 

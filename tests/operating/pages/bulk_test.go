@@ -1,4 +1,4 @@
-package console_test
+package pages_test
 
 // One statement records several failures, so neighbouring dead letters often share their DeadAt.
 
@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -36,6 +37,10 @@ func withBursts(t *testing.T) (http.Handler, *testdb.DB) {
 func TestEachDeadLetterIsOnOnePage(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	handler, db := withBursts(t)
 	first := get(handler, "dead")
 	second := follow(t, handler, first, olderPage)
@@ -48,6 +53,10 @@ func TestEachDeadLetterIsOnOnePage(t *testing.T) {
 
 func TestAFormThatIsSubmittedTwiceChangesNothingMore(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	for action, done := range map[string]string{"discard": "discarded", "requeue": "requeued"} {
 		t.Run(action, func(t *testing.T) {

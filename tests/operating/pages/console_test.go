@@ -1,5 +1,5 @@
-// Package console_test opens the console's pages on PostgreSQL, with more events than they may read.
-package console_test
+// Package pages_test opens the console's pages on PostgreSQL, with more events than they may read.
+package pages_test
 
 import (
 	"html"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -61,6 +62,10 @@ func TestPagesReadLittle(t *testing.T) {
 func TestAConsumersPageSaysWhatItOmits(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	db := testdb.Open(t, testdb.PGX)
 	handler := open(t, db.New(t))
 
@@ -84,6 +89,10 @@ func TestAConsumersPageSaysWhatItOmits(t *testing.T) {
 
 func TestSearchesAndBlockedKeysReadLittle(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	const (
 		letters  = 20_000
@@ -127,6 +136,10 @@ func TestSearchesAndBlockedKeysReadLittle(t *testing.T) {
 func TestASearchContinuesBeyondItsFirstScan(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	db := testdb.Open(t, testdb.PGX)
 	handler := open(t, db.New(t))
 
@@ -144,6 +157,10 @@ func TestASearchContinuesBeyondItsFirstScan(t *testing.T) {
 
 func TestPagesSayWhatTheyOmit(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := testdb.Open(t, testdb.PGX)
 	handler := open(t, db.New(t), console.WithAuthorizePayloads(anybody))
@@ -221,6 +238,10 @@ func read(t testing.TB, db *testdb.DB) int {
 
 func TestTheErrorsOfAFailingConsumerAreFoundBehindThoseOfAnother(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	handler, db := withDeadLetters(t, 5100)
 	db.Exec(t, `UPDATE `+db.Table("inbox")+` SET consumer = 'billing' WHERE event_id = 'event-5100'`)

@@ -1,4 +1,4 @@
-package console_test
+package pages_test
 
 import (
 	"net/http"
@@ -8,11 +8,16 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestALockedTableIsNotCalledLarge(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	for _, path := range []string{"/event?id=e1", "/unpublished"} {
 		t.Run(path, func(t *testing.T) {

@@ -1,4 +1,4 @@
-package console_test
+package pages_test
 
 import (
 	"html"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -101,6 +102,10 @@ const (
 func TestTheSecondPageOfDeadLettersContinuesTheFirst(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	handler, _ := withDeadLetters(t, 1003)
 
 	first := get(handler, "dead")
@@ -118,6 +123,10 @@ func TestTheSecondPageOfDeadLettersContinuesTheFirst(t *testing.T) {
 func TestDeadLettersThatJustFillAPageHaveNoSecondPage(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	handler, _ := withDeadLetters(t, 1000)
 
 	page := get(handler, "dead")
@@ -127,6 +136,10 @@ func TestDeadLettersThatJustFillAPageHaveNoSecondPage(t *testing.T) {
 
 func TestAButtonOnTheSecondPageLeavesTheDeadLettersOfTheFirst(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	handler, db := withDeadLetters(t, 1003)
 	db.Exec(t, `UPDATE `+db.Table("inbox_payloads")+` SET last_error = 'timeout'`) // one group on both pages

@@ -1,4 +1,4 @@
-package console_test
+package pages_test
 
 import (
 	"errors"
@@ -13,11 +13,16 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestErasingErrorsSparesAnEventThatHasCommittedSince(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := testdb.Open(t, testdb.PGX)
 	ib, router, orders := db.New(t), running.NewRouter(t), running.NewBroker()
@@ -63,6 +68,10 @@ func TestErasingErrorsSparesAnEventThatHasCommittedSince(t *testing.T) {
 
 func TestPausingWhileATableIsLocked(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := testdb.Open(t, testdb.PGX)
 	ib := db.New(t)

@@ -1,6 +1,6 @@
 //go:build linux && !sharedservers
 
-package doctor_test
+package risks_test
 
 import (
 	"strings"

@@ -1,5 +1,5 @@
-// Package doctor_test tests that Inbox.Check finds each risk on a real database, and stops reporting it after the fix.
-package doctor_test
+// Package risks_test tests that Inbox.Check finds each risk on a real database, and stops reporting it after the fix.
+package risks_test
 
 import (
 	"context"

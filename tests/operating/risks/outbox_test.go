@@ -1,4 +1,4 @@
-package doctor_test
+package risks_test
 
 import (
 	"database/sql"

@@ -1,4 +1,4 @@
-package forgetting_test
+package windows_test
 
 import (
 	"context"

@@ -1,5 +1,5 @@
-// Package forgetting_test tests Inbox.ForgetWindow on every engine: what it forgets, what it keeps, and when it ends.
-package forgetting_test
+// Package windows_test tests Inbox.ForgetWindow on every engine: what it forgets, what it keeps, and when it ends.
+package windows_test
 
 import (
 	"context"

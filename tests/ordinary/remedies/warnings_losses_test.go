@@ -10,11 +10,16 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestAnEventThatWasLostBeforeItsHandlerCanBePublishedAgain(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := testdb.OpenWithEffects(t, testdb.PGX)
 	operator := db.New(t)
