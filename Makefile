@@ -16,15 +16,13 @@ SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console br
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox \
 	_examples/monitoring _examples/service
-# The packages of `make test`: the suites with cases that need no server. The slowest come first, and a package that mostly waits
-# alternates with a package that mostly computes.
-QUICK = $(addprefix ./tests/,ordinary/remedies databases/retention storing/stored operating/cli once/batching storing/modes \
-	once/conformance storing/onfailure storing/combinations ordinary once/joining ordinary/neighbours once/publishing once/habits \
-	brokers/delivery operating/histories storing/failures watermill/middlewares brokers/retries ordinary/poisonqueue once/faults \
-	brokers/poisoning operating/risks watermill/wiring watermill/start brokers/forgetting storing/progress operating/windows \
-	operating/tracing operating/erasure once/identities ordinary/adoption operating/pages operating/tools ordinary/sharing \
-	once/autojoin watermill/returns databases/copying databases/contract watermill/examples watermill/handlertests watermill/cqrs) \
-	$(UNITS)
+# The packages of `make test`: the suites with cases that need no server, except the largest, which would take a new machine over four
+# minutes. tests/README.md names those. The slowest come first, and a package that mostly waits alternates with one that mostly computes.
+QUICK = $(addprefix ./tests/,storing/stored once/batching once/conformance storing/onfailure ordinary once/joining ordinary/neighbours \
+	once/publishing once/habits brokers/delivery operating/histories storing/failures watermill/middlewares brokers/retries \
+	ordinary/poisonqueue once/faults brokers/poisoning operating/risks watermill/wiring watermill/start brokers/forgetting \
+	storing/progress operating/windows operating/erasure once/identities operating/pages operating/tools ordinary/sharing once/autojoin \
+	watermill/returns databases/copying databases/contract watermill/examples watermill/handlertests watermill/cqrs) $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # The default .ci/run has the race detector for these packages, whose subject is concurrency, and runs the others without it.
 RACED   = ./tests/endurance/readme ./tests/storing/stored ./tests/databases/outages ./tests/once/conformance ./tests/storing/onfailure \
@@ -90,7 +88,7 @@ test: $(SERVERS) $(REPORT) ## Run the unit tests, and the suites' cases on SQLit
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(or $(SUITES),$(QUICK))
 
 FULL_ADDS = make test_full adds -race, PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
-	pairs of faults, large tables, slow cases, the archive, the metrics, the examples and the docs.
+	pairs of faults, large tables, slow cases, the largest suites, the archive, the metrics, the examples and the docs.
 
 .PHONY: test_full
 test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
