@@ -107,6 +107,16 @@ lint: $(LINT) ## Check style and common mistakes in every module of the workspac
 		{ echo "$$module: run make tidy"; exit 1; }; done # a workspace hides a requirement that is missing
 	@$(SETTINGS) GOMEMLIMIT=6GiB $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
 
+# To lint every module, a new machine must first download and compile all their dependencies, which takes longer than the tests.
+BASE  ?= origin/main
+LINTED = '*.go' ':!*/testdata/*' ':!tests/stacks' ':!tests/s3test'
+.PHONY: check
+check: RACE =
+check: fmt ## Check a change: format, lint the packages that differ from BASE (default origin/main), and run the targets docs and test
+	@files=$$(git diff --name-only --diff-filter=d --merge-base $(BASE) -- $(LINTED) && git ls-files --others --exclude-standard -- $(LINTED)) && \
+		if [ -n "$$files" ]; then $(SETTINGS) $(LINT) run --allow-parallel-runners $$(dirname $$files | sort -u | sed 's,^,./,'); fi
+	@$(MAKE) --no-print-directory docs test
+
 .PHONY: fmt
 fmt: $(LINT) ## Format every module
 	@for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(LINT)" fmt ./...) || exit 1; done
