@@ -247,7 +247,7 @@ func (h *history) erase(key inbox.Key, e event) {
 			h.erased[c] = true
 		}
 
-		h.isSkipped[e.base()] = h.rows[e.base().key(source)].isRecorded() || h.rows[e.base().key(h.source)].isRecorded()
+		h.isSkipped[e.base()] = h.rows[e.base().key(source)].isEvent() || h.rows[e.base().key(h.source)].isEvent()
 		h.require(!target.isRefusal() || h.rows[e.base().key(target.source)].processed != "", e, "the refused event has no record")
 	case target.isRefusal(): // the results under a shared id may be either person's
 		delete(h.isCalled, e.base())

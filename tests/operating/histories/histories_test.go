@@ -90,16 +90,15 @@ func (h *history) step(met *running.List[pair]) {
 
 // pickTarget prefers a record, so that the steps of a history meet.
 func (h *history) pickTarget() (inbox.Key, event) {
-	isTarget := func(key inbox.Key) bool { return h.rows[key].isRecorded() && !h.rows[key].isPlaceholder() }
-
-	if records := slices.DeleteFunc(sortedKeys(h.rows), func(key inbox.Key) bool { return !isTarget(key) }); len(records) > 0 && !h.oneIn(3) {
+	records := slices.DeleteFunc(sortedKeys(h.rows), func(key inbox.Key) bool { return !h.rows[key].isEvent() })
+	if len(records) > 0 && !h.oneIn(3) {
 		key := pick(h, records...)
 
 		return key, h.rows[key].event
 	}
 
 	e := event{cmp.Or(h.consumer, pick(h, billing, view)), pick(h, h.ids...)}
-	if isTarget(e.key(source)) {
+	if h.rows[e.key(source)].isEvent() {
 		return e.key(source), e
 	}
 

@@ -155,6 +155,7 @@ type row struct {
 func (r row) isRecorded() bool    { return r.consumer != "" }
 func (r row) isLetter() bool      { return r.event != r.base() }
 func (r row) isPlaceholder() bool { return strings.Contains(r.steps, "(current identity)") }
+func (r row) isEvent() bool       { return r.isRecorded() && !r.isPlaceholder() }
 func (r row) isEdited() bool      { return strings.Contains(r.steps, "original message") }
 func (r row) isRefusal() bool {
 	return strings.Contains(r.lastError+r.results, "letter of a refused event")
