@@ -22,6 +22,7 @@ type letter struct {
 	arrival queue.Arrival
 	topic   string
 	queue   identity.Key
+	former  *identity.Key // the key under which an old process may have stored the same collision; see newCollisionLetter
 
 	isOtherEvent bool // the user has said so with Settings.KeepCollisions, so the letter is an ordinary dead letter
 }
@@ -31,16 +32,21 @@ const hasLetters = store.LinkPrefix + "its collision letters"
 
 // newLetter gives the letter the last error why.
 func newLetter(topic string, msg *message.Message, ev store.Event, why error) letter {
+	return letter{
+		event:   ev,
+		arrival: queue.Arrival{Event: letterOf(ev, msg), Message: withoutCredentials(msg), Refused: why},
+		topic:   topic,
+		queue:   queue.NameOf(ev.Consumer, topic),
+	}
+}
+
+// letterOf returns the identity of a message's letter.
+func letterOf(ev store.Event, msg *message.Message) store.Event {
 	own := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
 	own.ID = operator.LetterID(ev.ID, msg.Payload)
 	own.Key = identity.KeyOf(own.Event)
 
-	return letter{
-		event:   ev,
-		arrival: queue.Arrival{Event: own, Message: withoutCredentials(msg), Refused: why},
-		topic:   topic,
-		queue:   queue.NameOf(ev.Consumer, topic),
-	}
+	return own
 }
 
 // credentials are the headers in which HTTP and gRPC carry a caller's secrets, and the copies that gateways make of
@@ -121,8 +127,15 @@ func (l letter) link(ctx context.Context, shard *store.DB, tx *store.Tx) error {
 }
 
 // check reports whether the letter is to be stored. The resend of an erased event is not, because it would bring the
-// erased data back. The error says if the message is too large.
+// erased data back. Nor is a message that has collided under its former identity, because both letters could run. The
+// error says if the message is too large.
 func (l letter) check(ctx context.Context, shard *store.DB, tx *store.Tx) (isWanted bool, err error) {
+	if l.former != nil {
+		if former, err := shard.Ledger.Record(ctx, tx, *l.former, store.WithoutOutputs); err != nil || former.Known {
+			return false, err
+		}
+	}
+
 	if l.isOtherEvent {
 		return true, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -122,6 +123,54 @@ func TestACollisionLetter(t *testing.T) {
 		require.OK(t, err)
 		require.Eventually(t, "the letter is handled", func() bool { return s.handled.Load() == 1 })
 	})
+}
+
+func TestAMessageWithALetterUnderItsFormerIdentityGetsNoSecondLetter(t *testing.T) {
+	t.Parallel()
+
+	wasOrders := inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+		ev.Source = "orders"
+
+		return ev, true
+	})
+
+	for _, mode := range collisionModes {
+		testdb.ForEachDialect(t, mode, func(t *testing.T, db *testdb.DB) {
+			letter := newColliding(t, db).start(t, mode).collide(t)
+			s := newColliding(t, db, fixture.Source("shop.orders"), wasOrders).start(t, mode)
+
+			s.broker.Deliver(t, sameIDs(1, "paid")...)
+			require.Equal(t, "letters while the first letter waits", len(testdb.Dead(t, s)), 1)
+
+			_, err := s.Discard(t.Context(), letter.Key)
+			require.OK(t, err)
+			s.broker.Deliver(t, sameIDs(1, "paid", "shipped")...)
+
+			letters := testdb.Dead(t, s)
+			require.Equal(t, "letters after the decision", len(letters), 1)
+			require.Equal(t, "payload", string(letters[0].Message.Payload), "shipped")
+		})
+	}
+}
+
+func TestAFormerLetterThatIsPublishedUnderANewIDIsKept(t *testing.T) {
+	t.Parallel()
+
+	wasFirstID := inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+		ev.ID = "e0"
+
+		return ev, true
+	})
+
+	db := testdb.OpenWithEffects(t, testdb.Default())
+	letter := newColliding(t, db).start(t, "middleware").collide(t)
+	s := newColliding(t, db, wasFirstID).start(t, "middleware")
+
+	_, err := s.Discard(t.Context(), letter.Key)
+	require.OK(t, err)
+
+	s.broker.Deliver(t, message.NewMessage("a new id", letter.Message.Payload))
+	require.Equal(t, "letters", len(testdb.Dead(t, s)), 1)
 }
 
 func TestAMessageWhoseLetterCannotBeStoredIsNacked(t *testing.T) {
