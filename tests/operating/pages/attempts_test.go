@@ -3,6 +3,7 @@ package pages_test
 import (
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -94,6 +95,8 @@ func TestAFormOfAFailingConsumer(t *testing.T) {
 		require.Equal(t, "status", answer.Code, http.StatusConflict)
 		require.Equal(t, "cancelled", findAll(answer.Body.String(), `Only (.+) could be cancelled`), []string{"1 event"})
 		require.Equal(t, "left", findAll(answer.Body.String(), `>(\w+)</a> of billing is in a handler`), []string{"e1"})
+
+		requirePauseAndReturn(t, s, formOf(answer.Body.String(), "pause-and-return"))
 	})
 
 	for outcome, last := range map[string]error{"was handled": nil, "has become a dead letter": errBank} {
@@ -116,4 +119,29 @@ func TestAFormOfAFailingConsumer(t *testing.T) {
 			require.Equal(t, "the erasure is accepted", post(s, "erase", formOf(page, "erase")).Code == http.StatusSeeOther, last != nil)
 		})
 	}
+}
+
+// requirePauseAndReturn submits a conflict's offer to pause billing, first with a way back that leaves the console.
+func requirePauseAndReturn(t *testing.T, s site, form url.Values) {
+	t.Helper()
+
+	paused := func() []string {
+		stats, err := s.ib.Stats(t.Context())
+		require.OK(t, err)
+
+		return stats.Paused
+	}
+
+	form.Set("back", "https://example.com/")
+	require.Equal(t, "status for another site", post(s, "pause-and-return", form).Code, http.StatusBadRequest)
+	require.Equal(t, "paused consumers after the refusal", len(paused()), 0)
+
+	const back = "search?state=unprocessed"
+
+	form.Set("back", back)
+	answer := post(s, "pause-and-return", form)
+	require.Equal(t, "status", answer.Code, http.StatusTemporaryRedirect)
+	require.Equal(t, "location", answer.Header().Get("Location"), back)
+	require.Equal(t, "paused consumers", paused(), []string{"billing"})
+	require.Equal(t, "the page says so", strings.Contains(post(s, back, form).Body.String(), "Paused billing."), true)
 }

@@ -57,7 +57,7 @@ func formOf(page, action string) url.Values {
 	form, _, _ = strings.Cut(form, "</form>")
 
 	fields := url.Values{}
-	for _, name := range findAll(form, `type="hidden" name="(\w+)"`) {
+	for _, name := range findAll(form, `type="hidden" name="([\w-]+)"`) {
 		fields[name] = findAll(form, `name="`+name+`" value="([^"]+)"`)
 	}
 
