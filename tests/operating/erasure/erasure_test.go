@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -40,11 +41,7 @@ func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
 	var names []inbox.Key
 
 	check := func(way string, erase func(s *service) bool) {
-		s := newService(t, db, c.options...)
-		for _, table := range []string{"inbox", "inbox_payloads", "inbox_outputs", "inbox_steps", "inbox_upkeep"} {
-			db.Exec(t, "DELETE FROM "+db.Table(table))
-		}
-
+		s := newEmptyService(t, db, c.options...)
 		names = c.arrange(s)
 		withoutResult := strings.NewReplacer(" result", "", "result ", "").Replace
 
@@ -76,6 +73,40 @@ func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
 
 		return s.runErase(id) || s.runErase(names[0].String()) // the command refuses an id that is ambiguous, or that it cannot find
 	})
+}
+
+// Each request to the database fails in turn. The erasure then either succeeds anyway, or says so and can be repeated.
+func TestAnErasureThatFailsCanBeRepeated(t *testing.T) {
+	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
+
+	for _, name := range []string{"refused", "refused and then handled", "handled with a letter", "failed under a former identity"} {
+		testdb.ForEach(t, []testdb.Engine{testdb.Default()}, name, func(t *testing.T, db *testdb.DB) {
+			pool, connector := faultdriver.Open(t, db)
+			operator := pool.New(t, inbox.WithLogger(fixture.NewLog()))
+
+			for request, hasFired := 1, true; hasFired; request++ {
+				s := newEmptyService(t, db, states[name].options...)
+				names := states[name].arrange(s)
+				key := names[len(names)-1]
+
+				connector.Arm(faultdriver.Fault{At: request, Kind: faultdriver.ErrorBefore})
+				_, err := operator.Erase(t.Context(), key)
+				hasFired = len(connector.Fired()) > 0
+				connector.Arm()
+
+				if err != nil && hasFired {
+					_, err = operator.Erase(t.Context(), key)
+				}
+
+				require.OK(t, err)
+				require.Equal(t, fmt.Sprint("Ann's rows after a failure of request ", request), strings.Join(s.rowsWith(ann), "\n"), "")
+			}
+		})
+	}
 }
 
 func TestErasingARefusedEvent(t *testing.T) {

@@ -46,6 +46,18 @@ func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
 	return &service{Service: fixture.New(t, db, opts...), t: t, event: inbox.Event{Consumer: "billing", Source: "orders", ID: id}}
 }
 
+// newEmptyService also deletes what an earlier service has left in the tables.
+func newEmptyService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := newService(t, db, opts...)
+	for _, table := range []string{"inbox", "inbox_payloads", "inbox_outputs", "inbox_steps", "inbox_upkeep"} {
+		db.Exec(t, "DELETE FROM "+db.Table(table))
+	}
+
+	return s
+}
+
 func messageOf(person string) *message.Message {
 	msg := message.NewMessage(id, []byte(person+"payload"))
 	msg.Metadata.Set("customer", person+"metadata")
