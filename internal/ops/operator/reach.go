@@ -15,6 +15,8 @@ import (
 //   - The letter of a refused event reaches that event. If another payload has the event's id too, the event's data may
 //     be another person's, so the letter reaches only the event's error in the heartbeats.
 //   - A collision letter never reaches the event with which it has collided.
+//   - An erased letter no longer shows its kind. It reaches only its event's error in the heartbeats, which remains if
+//     the letter's erasure has failed at its last step.
 type Reach struct {
 	// Letters has the letters that were not named, unless they are erased already. That includes a letter that was
 	// handled or given up, which may keep its payload from before an edit, its results or its last error.
@@ -28,10 +30,11 @@ type Reach struct {
 	refusals []refusal // the letters in Skipped
 }
 
-// refusal is the letter of a refused event that has an id.
+// refusal is the letter of a refused event that has an id, or an erased letter.
 type refusal struct {
-	letter identity.Key
-	event  store.Event
+	letter   identity.Key
+	event    store.Event
+	isErased bool
 }
 
 // Reach finds what the erasure of keys changes. It reads only the rows of these keys and of their linked keys.
@@ -50,7 +53,7 @@ func (o *Operator) Reach(ctx context.Context, keys []identity.Key) (Reach, error
 			return Reach{}, err
 		}
 
-		if isShared {
+		if isShared || refused.isErased {
 			r.Failing = append(r.Failing, refused.event.Key)
 		} else {
 			roots = append(roots, refused.event.Key)
@@ -72,7 +75,7 @@ func (o *Operator) Reach(ctx context.Context, keys []identity.Key) (Reach, error
 	isReached := setOf(reached)
 
 	for _, refused := range slices.Concat(named, linked) {
-		if isReached[refused.event.Key] {
+		if isReached[refused.event.Key] && !refused.isErased {
 			r.refusals = append(r.refusals, refused)
 			r.Skipped[refused.letter] = true
 			r.Skipped[refused.event.Key] = true
@@ -82,7 +85,7 @@ func (o *Operator) Reach(ctx context.Context, keys []identity.Key) (Reach, error
 	return r, nil
 }
 
-// findUnerased returns the keys that are on record and not erased, and the letters of refused events among them.
+// findUnerased returns the keys that are on record and not erased, and the refusals among all keys.
 func (o *Operator) findUnerased(ctx context.Context, keys []identity.Key) (unerased []identity.Key, found []refusal, err error) {
 	if len(keys) == 0 {
 		return nil, nil, nil
@@ -98,12 +101,12 @@ func (o *Operator) findUnerased(ctx context.Context, keys []identity.Key) (unera
 			return nil, err
 		}
 
-		letters := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return !MarksRefusal(e.LastError) })
+		letters := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return !MarksRefusal(e.LastError) && e.Erasure == nil })
 		err = o.addHeads(ctx, tx, letters)
 
 		for _, letter := range letters {
 			if ev, ok := letter.refusedEvent(); ok {
-				found = append(found, refusal{letter: letter.Key, event: ev})
+				found = append(found, refusal{letter: letter.Key, event: ev, isErased: letter.Erasure != nil})
 			}
 		}
 
