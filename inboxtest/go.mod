@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20270110050839-8a45c039c996
+	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
 	go.uber.org/goleak v1.3.0
 	modernc.org/sqlite v1.64.0
 )
