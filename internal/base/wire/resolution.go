@@ -17,6 +17,9 @@ type Resolution struct {
 	// that action has given the event up.
 	Finished bool `json:"finished,omitempty"`
 
+	// OfRefusal is set for the erasure of a refused event's letter. Only the letter's last error has told its kind.
+	OfRefusal bool `json:"of_refusal,omitempty"`
+
 	// These fields come from the deleted message.
 	Attempts  int    `json:"attempts,omitempty"`
 	LastError string `json:"last_error,omitempty"`

@@ -54,6 +54,12 @@ func MarksRefusal(lastError string) bool {
 	return strings.HasPrefix(lastError, ErrRefusedEvent.Error())
 }
 
+// wasRefusal reports whether the entry, which has its resolutions, is the letter of a refused event, even if that letter
+// has been discarded or erased.
+func (e Entry) wasRefusal() bool {
+	return MarksRefusal(e.LastError) || e.Erasure != nil && e.Erasure.OfRefusal
+}
+
 // IsCollision reports whether the entry is a collision letter.
 func (e Entry) IsCollision() bool {
 	return e.State == stateDead && strings.HasPrefix(e.LastError, collisionMark)

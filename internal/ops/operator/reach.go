@@ -15,8 +15,8 @@ import (
 //   - The letter of a refused event reaches that event. If another payload has the event's id too, the event's data may
 //     be another person's, so the letter reaches only the event's error in the heartbeats.
 //   - A collision letter never reaches the event with which it has collided.
-//   - An erased letter no longer shows its kind. It reaches only its event's error in the heartbeats, which remains if
-//     the letter's erasure has failed at its last step.
+//   - Once the letter of a refused event is erased, it reaches only its event's error in the heartbeats. That error
+//     remains if the letter's erasure has failed at its last step.
 type Reach struct {
 	// Letters has the letters that were not named, unless they are erased already. That includes a letter that was
 	// handled or given up, which may keep its payload from before an edit, its results or its last error.
@@ -30,7 +30,7 @@ type Reach struct {
 	refusals []refusal // the letters in Skipped
 }
 
-// refusal is the letter of a refused event that has an id, or an erased letter.
+// refusal is the letter, in any state, of a refused event that has an id.
 type refusal struct {
 	letter   identity.Key
 	event    store.Event
@@ -48,12 +48,18 @@ func (o *Operator) Reach(ctx context.Context, keys []identity.Key) (Reach, error
 	roots, isNamed := slices.Clone(keys), setOf(keys)
 
 	for _, refused := range named {
+		if refused.isErased {
+			r.Failing = append(r.Failing, refused.event.Key)
+
+			continue
+		}
+
 		isShared, err := o.hasOtherPayload(ctx, refused, isNamed)
 		if err != nil {
 			return Reach{}, err
 		}
 
-		if isShared || refused.isErased {
+		if isShared {
 			r.Failing = append(r.Failing, refused.event.Key)
 		} else {
 			roots = append(roots, refused.event.Key)
@@ -101,7 +107,7 @@ func (o *Operator) findUnerased(ctx context.Context, keys []identity.Key) (unera
 			return nil, err
 		}
 
-		letters := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return !MarksRefusal(e.LastError) && e.Erasure == nil })
+		letters := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return !e.wasRefusal() })
 		err = o.addHeads(ctx, tx, letters)
 
 		for _, letter := range letters {

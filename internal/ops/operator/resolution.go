@@ -101,6 +101,8 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 
 	// The erasure of a finished event gives nothing up, see addResolution.
 	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
+	r.OfRefusal = MarksRefusal(e.LastError)
+
 	if e.Erasure != nil { // a repeated erasure keeps the record of the first
 		r = *e.Erasure
 	}

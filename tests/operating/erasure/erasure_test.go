@@ -55,6 +55,10 @@ func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
 		require.Equal(t, "Ann's rows after "+way, strings.Join(s.rowsWith(ann), "\n"), "")
 		require.Equal(t, "Bob's data after "+way, s.partsOf(bob), bobs)
 
+		_, err := s.Inbox.Erase(t.Context(), names[0])
+		require.OK(t, err)
+		require.Equal(t, "Bob's data after a repeat of "+way, s.partsOf(bob), bobs)
+
 		s.calls = 0
 		s.handle(ann)
 		require.Equal(t, "a redelivery is handled after "+way, s.calls > 0, c.staysFree)
@@ -83,7 +87,10 @@ func TestAnErasureThatFailsCanBeRepeated(t *testing.T) {
 		return
 	}
 
-	for _, name := range []string{"refused", "refused and then handled", "handled with a letter", "failed under a former identity"} {
+	for _, name := range []string{
+		"refused", "refused and discarded", "refused and then handled", "refused after Bob's refusal", "handled with a letter",
+		"failed under a former identity",
+	} {
 		testdb.ForEach(t, []testdb.Engine{testdb.Default()}, name, func(t *testing.T, db *testdb.DB) {
 			pool, connector := faultdriver.Open(t, db)
 			operator := pool.New(t, inbox.WithLogger(fixture.NewLog()))
@@ -176,6 +183,20 @@ func TestErasingARefusedEvent(t *testing.T) {
 		fixture.StartUpkeep(t, s.Inbox)
 		s.awaitRow("inbox_upkeep", context.DeadlineExceeded.Error())
 		require.Equal(t, "Ann's data", s.partsOf(ann), "")
+	})
+}
+
+func TestForgettingAnErasedEvent(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "also deletes its placeholder", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, fromRenamed)
+		s.handle(ann)
+		ways["Erase"](s, s.key())
+		require.Equal(t, "records with the placeholder", db.Count(t, "inbox"), 2)
+
+		s.forget()
+		require.Equal(t, "records", db.Count(t, "inbox"), 0)
 	})
 }
 

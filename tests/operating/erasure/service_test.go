@@ -136,11 +136,13 @@ func (s *service) store(opts ...inbox.SubscriberOption) {
 	s.awaitRow("inbox_payloads", ann+"error")
 }
 
-// report lets the heartbeat store the error of a failing event, and then stops the process, whose heartbeat stays.
-func (s *service) report() {
+func (s *service) report() { s.reportErrorOf(ann) }
+
+// reportErrorOf lets the heartbeat store the error of a failing event, and then stops the process, whose heartbeat stays.
+func (s *service) reportErrorOf(person string) {
 	defer fixture.StartUpkeep(s.t, s.Inbox)()
 
-	s.awaitRow("inbox_upkeep", ann+"error")
+	s.awaitRow("inbox_upkeep", person+"error")
 }
 
 func (s *service) awaitRow(table, text string) {

@@ -140,6 +140,14 @@ var states = map[string]state{
 
 		return keys(s.letterOf(ann))
 	}},
+	"collided with Bob's event, which had failed": {has: letterData, arrange: func(s *service) []inbox.Key {
+		require.ErrorNames(s.t, s.deliver(messageOf(bob), fail), "no account")
+		s.reportErrorOf(bob)
+		s.handle(bob)
+		s.collide(ann)
+
+		return keys(s.letterOf(ann))
+	}},
 	"purged with a letter": {has: letterData, staysFree: true, arrange: func(s *service) []inbox.Key {
 		s.handleQuietly(ann)
 		s.collide(ann)
