@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

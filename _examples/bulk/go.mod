@@ -8,8 +8,8 @@ require (
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
 	github.com/lib/pq v1.12.3
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

@@ -13,9 +13,9 @@ require (
 	github.com/uptrace/bun/dialect/mysqldialect v1.3.0
 	github.com/uptrace/bun/dialect/pgdialect v1.3.0
 	github.com/uptrace/bun/dialect/sqlitedialect v1.3.0
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20270110072733-5de1a0b772f3
 	go.uber.org/goleak v1.3.0
 	gorm.io/driver/mysql v1.6.1
 	gorm.io/driver/postgres v1.6.3

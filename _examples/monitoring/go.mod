@@ -9,8 +9,8 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.75.0
 	github.com/prometheus/prometheus v0.316.0
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

@@ -10,8 +10,8 @@ require (
 	github.com/ThreeDotsLabs/watermill-sql/v4 v4.1.3
 	github.com/google/uuid v1.6.0
 	github.com/lib/pq v1.12.3
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

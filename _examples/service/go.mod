@@ -6,12 +6,12 @@ require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20270110072733-5de1a0b772f3
 	golang.org/x/sync v0.25.0
 )
 

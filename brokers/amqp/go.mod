@@ -7,7 +7,7 @@ require (
 	github.com/ThreeDotsLabs/watermill-amqp/v3 v3.1.0
 	github.com/cenkalti/backoff/v3 v3.2.2
 	github.com/rabbitmq/amqp091-go v1.17.0
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

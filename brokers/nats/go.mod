@@ -6,7 +6,7 @@ require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-nats/v2 v2.2.0
 	github.com/nats-io/nats.go v1.56.0
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
 )
 
 require (

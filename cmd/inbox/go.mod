@@ -9,9 +9,9 @@ require (
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/spf13/cobra v1.10.2
-	github.com/watermill-inbox/inbox v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/archive v0.0.0-20270110051924-36c5c5da8a4a
-	github.com/watermill-inbox/inbox/console v0.0.0-20270110051924-36c5c5da8a4a
+	github.com/watermill-inbox/inbox v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/archive v0.0.0-20270110072733-5de1a0b772f3
+	github.com/watermill-inbox/inbox/console v0.0.0-20270110072733-5de1a0b772f3
 	gocloud.dev v0.51.0
 	golang.org/x/term v0.49.0
 	golang.org/x/text v0.45.0
