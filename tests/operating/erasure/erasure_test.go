@@ -55,10 +55,6 @@ func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
 		require.Equal(t, "Ann's rows after "+way, strings.Join(s.rowsWith(ann), "\n"), "")
 		require.Equal(t, "Bob's data after "+way, s.partsOf(bob), bobs)
 
-		_, err := s.Inbox.Erase(t.Context(), names[0])
-		require.OK(t, err)
-		require.Equal(t, "Bob's data after a repeat of "+way, s.partsOf(bob), bobs)
-
 		s.calls = 0
 		s.handle(ann)
 		require.Equal(t, "a redelivery is handled after "+way, s.calls > 0, c.staysFree)
@@ -69,6 +65,12 @@ func eraseInEachWay(t *testing.T, db *testdb.DB, c state) {
 			check(fmt.Sprint(way, " of name ", i), func(s *service) bool { return erase(s, names[i]) })
 		}
 	}
+
+	check("a repeated Erase", func(s *service) bool {
+		ways["Erase"](s, names[0])
+
+		return ways["Erase"](s, names[0])
+	})
 
 	check("inbox erase ID", func(s *service) bool {
 		if s.partsOf(bob) != "" { // the id names Bob's data too
