@@ -145,10 +145,20 @@ func TestATestOnAGoChannelClosesAtOnce(t *testing.T) {
 				ib, router, channel := fixture.New(t, db).Inbox, running.NewRouter(t), gochannel.NewGoChannel(gochannel.Config{}, nil)
 				router.AddPlugin(ib.Plugin)
 				router.AddMiddleware(inbox.FailuresOnly(nil), ib.Middleware)
-				router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error { return handle(msg.Context()) })
+
+				var isCalled atomic.Bool
+
+				router.AddConsumerHandler("billing", "orders", channel, func(msg *message.Message) error {
+					isCalled.Store(true)
+
+					return handle(msg.Context())
+				})
 
 				stop := running.Run(t, router)
 				require.OK(t, channel.Publish("orders", message.NewMessage("e1", nil)))
+
+				// synctest.Wait alone would also return while the transaction's BEGIN sleeps in SQLite's busy handler.
+				require.Eventually(t, "the handler's call", isCalled.Load)
 				synctest.Wait()
 
 				began := time.Now()
